@@ -295,7 +295,11 @@ class ServiceCheck:
         return 2 * len(lost) > len(nodes)
 
     def _find_deadline(self, failure: ServiceFailure, began: Nanos, last_pass: Nanos) -> Nanos:
-        """Return until when a check that `began` at that time repeats a round with this failure."""
+        """Return until when a check that `began` at that time repeats a round with this failure.
+
+        A node may give a declared refusal at random, so that ends the check only if no round has
+        passed for the whole timeout.
+        """
         settings = self._settings
         short_wait = settings.short_waits.find_wait(failure)
         timeout = short_wait or settings.timeout

@@ -101,7 +101,11 @@ class _Case:
         return self._is_crash() and not self._first_reports
 
     def _is_crash(self) -> bool:
-        """Return whether the node died of a fatal signal that no fault has sent or caused."""
+        """Return whether the node died of a fatal signal that no fault has sent or caused.
+
+        An `exec` fault may send a signal such as SIGKILL, and a full, failing or damaged disk may
+        cause SIGABRT or SIGBUS. Those count as ordinary exits.
+        """
         exit = self.exit
         fatal_signal = find_fatal_signal(exit.status)
         if fatal_signal is None:

@@ -1,6 +1,7 @@
 """Tell a replica that is only behind from one that has settled on other data.
 
-docs/verdicts.md defines the rule, under "Replicas that lag".
+docs/verdicts.md defines the rule, under "Replicas that lag". The dumps of a database or a program
+are awaited before the final reads, so that those do not report a lag as a loss.
 """
 
 from __future__ import annotations

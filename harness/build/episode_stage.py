@@ -227,6 +227,7 @@ class EpisodeStage:
         """Have the history checked up to the end of a visit, and return whether it is valid.
 
         The visits that a search draws may be briefer than their checks, so it does not wait.
+        Others wait at most MAX_CHECK_WAIT, and their row is unknown until the check has ended.
         """
         online = self._online
         if online is None or self._is_over():

@@ -200,7 +200,10 @@ def _read_files(sources: EnvironmentSources) -> tuple[_Definitions, _Definitions
 def _find_external_references(
     definitions: _Definitions, allowed: Sequence[str]
 ) -> Iterator[ValidationIssue]:
-    """Yield an issue for each variable that points outside the run. It never quotes the value."""
+    """Yield an issue for each variable that points outside the run. It never quotes the value.
+
+    Allowing a host, such as DB_HOST, also allows its port.
+    """
     for name, location in definitions.locations.items():
         is_allowed = {name, *find_host_variables(name, definitions.values)} & set(allowed)
         if not is_allowed and (target := find_external_target(name, definitions.values)):

@@ -1,5 +1,7 @@
 """A client for GitHub's REST API, which repeats the requests that fail for a passing reason.
 
+A request that still fails after the last of RETRY_DELAYS_S makes `weaklink github` fail.
+
 Source: docs.github.com, "Rate limits for the REST API".
 """
 

@@ -1,4 +1,8 @@
-"""Turn the steps, messages and states that a driver recorded into a bounded, redacted Recording."""
+"""Turn the steps, messages and states that a driver recorded into a bounded, redacted Recording.
+
+It has the period before the first anomaly or around an outage, and the operations of the first
+anomalies. Elsewhere, it has only starts, and reports of roles or members.
+"""
 
 from __future__ import annotations
 

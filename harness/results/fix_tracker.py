@@ -23,7 +23,8 @@ def compute_chance_of_absence(failed: int, passed: int, passed_since: int) -> fl
     """Return the probability that an unchanged failure misses the last `passed_since` runs.
 
     This is Fisher's exact test. Unlike an estimated rate, it allows for how little a few
-    occurrences say about the true rate.
+    occurrences say about the true rate. For f failures in n runs, and m passes since, it is
+    C(n, f) / C(n + m, f).
 
     >>> round(compute_chance_of_absence(failed=1, passed=99, passed_since=300), 2)
     0.25

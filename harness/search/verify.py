@@ -4,6 +4,10 @@ docs/verify.md has the rules. The runs are a campaign with a results directory o
 own, so that testing an old commit neither changes the triage nor moves `latest`.
 
 Here, a run is a trial. `verify_visits` is quicker for a test whose failed visits were repeated.
+
+A run with another accepted failure counts neither as passed nor as failed. With a deterministic
+driver, the shrunk and the original plan also run with their saved seeds. Unless the failure is
+called fixed, runs of the unchanged programs are added to its measured rate.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Choose a load that a system can carry, from how it has answered volleys of growing size.
 
 The result is never harsher than the plan's defaults. It shapes the test, and decides no verdict.
+Each node keeps two clients, unless the system leaves even that many without an answer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Inject, hold and heal the faults of one visit, at the pace at which the system serves."""
+"""Inject, hold and heal the faults of one visit, at the pace at which the system serves.
+
+Before the faults and after the healing, the clients send a few dozen requests, which are not paced
+unless the plan has a `rate`. At a low rate, the faults last longer; see `ClientLoad.stretch`.
+"""
 
 from __future__ import annotations
 

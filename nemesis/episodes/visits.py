@@ -148,6 +148,7 @@ def list_tested_services(system: System) -> list[str]:
     """Return the services that episodes visit, or none if the system has only one.
 
     Shards and replicated services come first, because some episodes visit only one target.
+    Auxiliary services, such as stubs, are not under test.
     """
     if len(system.services) < 2 or not isinstance(system, ExternalSystem):
         return []

@@ -10,13 +10,15 @@ Runs that each omit most features find more bugs than runs that enable all of th
 
 Runs in the simulator and of applications are generated in `profiles`. They draw one of the
 `strategies`, then the cluster, then the `run_traits`, and take their faults from
-`nemesis/scenarios/`.
+`nemesis/scenarios/`. Such a run is small, because many small runs find more than a few large ones.
+Its faults recur, come in pairs, or strike during an election, a snapshot or a change of membership.
 
 A live run is of one of the `run_kinds`, each of which has a function in `live_plans`. Most consist
 of episodes, which `live_episodes` draws for a `live_cluster`; `damaged_files` has those that
 corrupt files. Such a plan also depends on an immutable `Experience`, such as the failover time that
 earlier runs measured, so its run is reproduced from the saved plan. The driver `vm` gets the same
-plans, with thread stalls in addition.
+plans, with thread stalls in addition. A live search has few runs, so its guarantees, cluster sizes,
+settings and loads take turns, and all come up early; see `rotation`.
 
 The search is not guided by coverage, and does not learn triggers from a system's file operations
 or logs. In small trials, neither found bugs sooner: three seeded bugs for the first, and three bugs

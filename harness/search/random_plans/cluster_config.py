@@ -115,7 +115,10 @@ def can_resize_cluster(plan: Plan) -> bool:
 
 
 def list_cluster_sizes(base: ResolvedPlan) -> Sequence[int]:
-    """Return the declared values of `nodes` for a base plan, the usual one first, if any."""
+    """Return the declared values of `nodes` for a base plan, the usual one first, if any.
+
+    A plan file for a database keeps its `nodes`, unless it has the options of a guarantee.
+    """
     plan = base.plan
     if "nodes" in plan.pinned_fields:
         return (plan.nodes,)

@@ -2,6 +2,9 @@
 
 Damage outlasts its fault, and most other faults would hide it: a node that is restarted, wiped or
 left behind may replace the file. It therefore gets separate runs, which have one long episode.
+
+Each kind of file takes a turn. The kinds are learned from the data that earlier runs left on this
+machine, so on SSH hosts only the declared `files` are known.
 """
 
 from __future__ import annotations

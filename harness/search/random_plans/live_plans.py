@@ -118,7 +118,10 @@ class LiveRun(Struct, frozen=True):
 
 
 def generate_standard_test(run: LiveRun) -> Plan:
-    """Return the standard test of a base plan that `can_run_standard_test`."""
+    """Return the standard test of a base plan that `can_run_standard_test`.
+
+    It cuts the power unless the plan excludes that episode, even if no such fault is declared.
+    """
     return _add_standard_test(add_spellings(ResolvedPlan(run.plan), run.turn), run.base).plan
 
 
@@ -171,7 +174,10 @@ def generate_two_groups(run: LiveRun) -> Plan:
 
 
 def generate_crash_points(run: LiveRun) -> Plan:
-    """Return a plan that crashes a node at each new kind of file operation, also in a catch-up."""
+    """Return a plan that crashes a node at each new kind of file operation, also in a catch-up.
+
+    Its safe settings make snapshots and new files frequent.
+    """
     rng = run.rng
     current = run.vary()
     sizes = [size for size in list_cluster_sizes(current) if size > 1]

@@ -4,7 +4,9 @@ Simulated time is cheap and operations are not: an idle second of a bundled syst
 much as ten operations. Most bugs need the right faults, and only a few operations around them. A
 run therefore gets a small number of operations, which are spread over several failovers.
 
-A live run must be long enough to be worth the start and the end of its cluster.
+A live run must be long enough to be worth the start and the end of its cluster. It stays within
+`LiveRunLength`, whose bounds are lower in a search that could otherwise not run each base plan.
+Its episodes are paced by the failovers and restarts that earlier runs have measured.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ Faults on timers are shrunk in this order:
 4. List the operations in the plan (`ops`), so that they stay fixed while faults are removed.
 5. Remove operations. This comes last, because busy clients hit more race windows.
 
+A live plan without episodes is replaced only by one that fails repeatedly. With the driver `vm`,
+any change may reorder the threads, so each candidate gets several seeds.
+
 A stage's share is a fraction of the time that remains, and only a limit. The shares of a profile
 give about half of all the time to the size, and leave a fifth to confirm and measure the result.
 """

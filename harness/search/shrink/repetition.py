@@ -52,7 +52,13 @@ MAX_EPISODE_EXCERPTS = 2  # The likely cause, and the period around it. The vari
 
 
 def list_variants(original: FailingRun, smallest: FailingRun) -> list[Plan]:
-    """Return plans that `repeat_plan` can extend, the smallest first."""
+    """Return plans that `repeat_plan` can extend, the smallest first.
+
+    With episodes, these are the failing one, and the period around it. Otherwise they are the
+    remaining faults under the original workload, aimed at roles or at the same nodes, the faults
+    just before the failure, and the original plan. A plan with `limits` keeps its schedule, and
+    faults that destroy data are not repeated.
+    """
     if original.depends_on_load:
         return []
     plan = original.plan

@@ -84,7 +84,11 @@ class ReadinessProbe:
         )
 
     async def wait_until_ready(self, member: ClusterMember) -> None:
-        """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
+        """Wait until a node passes all its readiness checks, or raise InfrastructureError.
+
+        A worker that uses a service is ready after its first connection. The wait for that lasts
+        at most FIRST_CONNECTION_TIMEOUT_S, or half of the startup timeout.
+        """
         settings = self._system.service_of(member.name).node_settings
         ready_text = settings.ready_log_pattern
         started = time.monotonic()
