@@ -46,6 +46,18 @@ class GapCode(StrEnum):
     OPERATION_NOT_TESTED = "operation-not-tested"
 
 
+# A bug in the system can cause these gaps, and accepting one would then hide it.
+_POSSIBLE_BUGS = frozenset(
+    {
+        GapCode.READS_NOT_CHECKED,
+        GapCode.NODE_NOT_SERVING,
+        GapCode.MEMBERSHIP_NOT_RESTORED,
+        GapCode.MEMBER_EXIT_UNEXPLAINED,
+        GapCode.EXITS_DURING_STALLS,
+    }
+)
+
+
 class Gap(Struct, frozen=True):
     """Something that was not checked.
 
@@ -77,10 +89,12 @@ class Gap(Struct, frozen=True):
 
     def to_finding(self) -> Finding:
         """Return the gap as the reason for an unknown verdict."""
-        accept = (
-            f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan, or use "
-            "--accept-gap."
-        )
+        if self.code == GapCode.RUN_NOT_FINISHED:  # The remedy is always to finish the run.
+            return Finding(str(self.code), self.message, remedy=self.remedy)
+        condition = "To pass without this check"
+        if self.code in _POSSIBLE_BUGS:
+            condition = "This may be a bug in the system. Only if you have ruled that out"
+        accept = f"{condition}, add `accept_gaps: [{self.code}]` to the plan, or use --accept-gap."
         return Finding(str(self.code), self.message, remedy=f"{self.remedy}\n{accept}")
 
 

@@ -59,9 +59,10 @@ _OUTAGE_REMEDY = (
     f"{_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in `limits`."
 )
 FAILOVER_REMEDY = (
-    "They were a majority, so look in their logs for why they served nothing. If the system is "
-    f"not meant to fail over, set {_NO_FAILOVER} in the plan. To make a long outage a failure, "
-    "set `max_outage` in `limits`."
+    "They were a majority, so they should have taken over. Check whether they elect a new leader, "
+    "and whether they block on calls to the missing node. If the system is not meant to fail over, "
+    f"set {_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in "
+    "`limits`."
 )
 _ROLE_REMEDY = (
     "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "
@@ -301,8 +302,13 @@ def _find_remaining_episodes(episodes: Sequence[RecordedEpisode]) -> Iterator[Ga
         return
     message = "the run ended before its first episode"
     if episodes:
-        message = f"the run ended with {episodes[-1].title}"
-    yield Gap(GapCode.RUN_NOT_FINISHED, message, "Resolve what ended the run, and run it again.")
+        message = f"the run stopped early, and got only as far as {episodes[-1].title}"
+    yield Gap(
+        GapCode.RUN_NOT_FINISHED,
+        message,
+        "A run usually stops early because the system failed or stopped answering, which may be a "
+        "bug. Fix that first, and run the plan again.",
+    )
 
 
 def _find_skipped_faults(

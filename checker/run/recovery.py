@@ -39,6 +39,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceFailure,
     ServiceSymptom,
 )
+from weaklink.nemesis.catalog import NodeEffect
 from weaklink.nemesis.recorded.absent_nodes import (
     find_exempt_nodes,
     find_last_member_change,
@@ -386,7 +387,7 @@ class RecoveryVerdict:
     ) -> Violation | None:
         """Return the violation of a declared limit. Without one, only add a warning."""
         if self._allow_late_recovery:
-            self._data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
+            self._data["warning"] = f"{message}. To make this a failure, set `recovery_time`"
             return None
         message = f"the system {message}"
         rule = FindingCode.RECOVERED_LATE.rule.reword(headline=message)
@@ -454,7 +455,7 @@ class RecoveryVerdict:
         text = "; the service check passed"
         if allowed:
             text += (
-                ". It allowed the errors that some nodes gave even before any fault: "
+                ". It ignored these errors, because some nodes gave them even before any fault: "
                 f"{', '.join(allowed)}"
             )
         return text
@@ -619,7 +620,10 @@ def describe_slow_healing(history: History, faults_end: Nanos) -> str:
     for event in nemesis_events(history):
         duration = faults_end - event.invoked_at
         if event.state == "healed" and event.completed_at == faults_end and duration > SECOND:
-            return f", whose healing took {format_duration(round(duration, -8))}"
+            time = format_duration(round(duration, -8))
+            if event.type.node_effect in (NodeEffect.DOWN, NodeEffect.RESTARTED):
+                return f", not counting {time} for restarting the nodes"
+            return f", not counting {time} for undoing that fault"
     return ""
 
 

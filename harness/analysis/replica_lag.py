@@ -19,7 +19,7 @@ from weaklink.nemesis.recorded.intervals import find_fault_intervals
 QUIET_PERIOD = 10 * SECOND  # A replica that makes no progress for this long has settled.
 MAX_CATCH_UP_TIME = 60 * SECOND  # The longest wait for a replica that keeps making progress.
 LAG_REMEDY = (
-    "Look in the nodes' logs for an error that stopped the replication. If replicas may lag for "
+    "Check why this replica stopped receiving or applying updates. If replicas may lag for "
     "this long by design, set the plan's `recovery_time` to the longest lag, as in "
     "`recovery_time: 60s`."
 )

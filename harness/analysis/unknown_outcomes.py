@@ -63,7 +63,7 @@ def warn_undeclared_response(history: History) -> Iterator[RunNote]:
     else:
         advice = (
             "A deposed leader may give such an answer for an update that still takes effect. Only "
-            f"if your source rules that out, add `fail_if: {condition}`"
+            f"if your code never applies an update that got this answer, add `fail_if: {condition}`"
         )
     message = (
         f"{len(requests):,} of {len(updates):,} updates got {answer}, so their outcomes are "

@@ -222,9 +222,16 @@ def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:
     """Return the remark for a visit that got less time to serve than the first, or ""."""
     failure = outcome.expired_failure
     wait = failure and plan.short_waits.find_wait(failure)
+    awaited = "recovery"
     if not wait and outcome.failover is FailoverOutcome.UNSERVED:
         wait = plan.short_waits.failover
-    return f"waited only {format_duration(wait)} for what has failed before" if wait else ""
+        awaited = "failover"
+    if not wait:
+        return ""
+    return (
+        f"stopped waiting for the {awaited} after {format_duration(wait)}, because an earlier "
+        f"{awaited} had failed"
+    )
 
 
 def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:

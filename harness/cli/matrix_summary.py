@@ -30,7 +30,7 @@ def format_matrix_summary(matrix: MatrixResult) -> str:
     for run, *others in runs_by_summary.values():
         cells = table.describe_cell(run.cell)
         if others:
-            cells += f", and {pluralize(len(others), 'other cell')}"
+            cells += f", and {pluralize(len(others), 'other combination')}"
         heading = f"{cells}: {run.summary}"
         lines += ["", f"{STATUS_LABELS[run.exit_code]}  {sanitize_line(heading)}"]
         fields = {"Remedy": sanitize_line(run.remedy)}

@@ -46,9 +46,14 @@ class LineTimer:
 
 
 class RunProgress:
-    """The operation counts and active faults of a run, computed from its growing history."""
+    """The operation counts and active faults of a run, computed from its growing history.
 
-    def __init__(self) -> None:
+    Args:
+        episodes: The names of the test's episodes, in the order of the rows of its table.
+    """
+
+    def __init__(self, episodes: Sequence[str] = ()) -> None:
+        self._episode_names = episodes
         self._start_over(())
 
     def _start_over(self, ops: Sequence[Op]) -> None:
@@ -135,14 +140,21 @@ class RunProgress:
     def format_time_left(self, now: Nanos, total: Nanos) -> str:
         """Format the remaining time as "8 s left", or say what else the run is doing."""
         if self._episode and self._is_in_episode:
-            return sanitize_line(self._episode.title)
+            return sanitize_line(self._describe_episode(self._episode))
         if self._stage in (RunStage.BASELINE, RunStage.SERVICE_CHECK):
-            return "checking the service"
+            return "checking that the system answers requests"
         if not self._episode and (remaining := seconds_left(now - self._workload_start, total)):
             return f"{remaining} s left"
         if self._nemesis_ops.pending:
             return "waiting for faults to end"
-        return "checking this cluster" if self._episode else "final reads and checks"
+        return "checking the history so far" if self._episode else "final reads and checks"
+
+    def _describe_episode(self, episode: EpisodeStart) -> str:
+        """Return a phrase such as "episode 3 of 20: isolate leader"."""
+        names = self._episode_names
+        if len(names) < 2 or episode.name not in names:
+            return f"episode {episode.label}"
+        return f"episode {names.index(episode.name) + 1} of {len(names)}: {episode.label}"
 
     def estimate_elapsed(self, now: Nanos, total: Nanos) -> Nanos:
         """Return how much of `total` has passed. A run also lasts until its last episode."""
@@ -161,12 +173,15 @@ def show_run_progress(
     `out` defaults to standard error. Use the display as a context manager, and pass its `update`
     method as the run's status callback. Until its first call, a bar shows `first_status`.
     """
+    from weaklink.harness.run.series import list_episode_names  # `check` must not load the runner.
+
     out = out or _default_stream()
     label = sanitize_line(label)
     total = plan.time_limit
+    progress = RunProgress(list_episode_names(plan) if plan.has_episodes else ())
     if out.isatty():
-        return RunProgressBar(label, total, first_status)
-    return RunProgressLines(label, total, out)
+        return RunProgressBar(label, total, progress, first_status)
+    return RunProgressLines(label, total, progress, out)
 
 
 @contextmanager
@@ -196,11 +211,11 @@ def _default_stream() -> TextIO:
 class RunProgressLines:
     """A run's progress as one plain line a minute."""
 
-    def __init__(self, label: str, total: Nanos, out: TextIO) -> None:
+    def __init__(self, label: str, total: Nanos, progress: RunProgress, out: TextIO) -> None:
         self._label = label
         self._total = total
         self._out = out
-        self._progress = RunProgress()
+        self._progress = progress
         self._timer = LineTimer()
 
     def __enter__(self) -> RunProgressLines:
@@ -222,7 +237,7 @@ class RunProgressLines:
         self._progress.update(ops)
         remaining = self._progress.format_time_left(status.now, self._total)
         faults = self._progress.faults_text
-        text = f"{self._progress.counts_text}, active faults: {faults}, {remaining}"
+        text = f"{self._progress.counts_text}; active faults: {faults}; {remaining}"
         self._out.write(f"{self._label}: {text}\n")
         self._out.flush()
 
@@ -230,9 +245,9 @@ class RunProgressLines:
 class RunProgressBar:
     """A run's progress as a bar on the terminal's last line, which is removed at the end."""
 
-    def __init__(self, label: str, total: Nanos, first_status: str) -> None:
+    def __init__(self, label: str, total: Nanos, progress: RunProgress, first_status: str) -> None:
         self._total = total
-        self._progress = RunProgress()
+        self._progress = progress
         self._display = _make_rich_progress(auto_refresh=False)
         self._task = self._display.add_task(label, total=total, status=first_status)
 

@@ -97,7 +97,12 @@ _UNKNOWN_CAUSES: Mapping[FindingCode | GapCode, FailureAttribution] = {
     FindingCode.TIME_LIMIT: _CHECK_LIMIT_CAUSE,
     FindingCode.MEMORY_LIMIT: _CHECK_LIMIT_CAUSE,
     GapCode.MEMBER_EXIT_UNEXPLAINED: FailureAttribution(
-        SYSTEM, "A node exited, but may have done so on purpose. Look for the reason in its log."
+        SYSTEM, "A node exited, and the run does not show whether it was meant to."
+    ),
+    FindingCode.BASELINE_FAILED: FailureAttribution(
+        PLAN,
+        "Simple requests failed before any fault. If the plan's commands, ports and requests are "
+        "right, this is a bug in the system.",
     ),
     FindingCode.NOTHING_CHECKED: FailureAttribution(
         PLAN, "The plan does not say which results are correct."
@@ -237,11 +242,12 @@ def attribute_verdict(
         )
 
     reason = _explain_system_failure(check_name, outcome, anomaly)
+    caveats = _describe_fault_caveats(applied_faults, note_codes)
     if own_statements:
         reason += f" {own_statements}"
-    elif reason == _CONTRADICTION:
+    elif reason == _CONTRADICTION and not caveats:
         reason += " That is a violation regardless of the injected faults."
-    return FailureAttribution(SYSTEM, reason + _describe_fault_caveats(applied_faults, note_codes))
+    return FailureAttribution(SYSTEM, reason + caveats)
 
 
 def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]) -> str:
@@ -316,7 +322,9 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         )
     if any(map(is_missing_failover, outcome.findings)):
         return FailureAttribution(
-            SYSTEM, "A majority of the nodes accepted no write. Look for the reason in their logs."
+            SYSTEM,
+            "A majority of the nodes was running and connected, but accepted no write. That "
+            "violates no safety guarantee, so the verdict is unknown.",
         )
     if check_name == "coverage":
         return FailureAttribution(

@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping
 
 from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.symptoms import is_missing_failover
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.results.error_findings import find_crash_cause
@@ -51,14 +53,24 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
     if outcome.verdict == Verdict.VALID:
         return f"{check} was expected to fail, but no violation was found"
     if outcome.verdict == Verdict.UNKNOWN:
-        reason = first_clause(outcome.message or "it gave no reason")
-        return f"no verdict from {check}: {append_cause(reason, outcome.crash_cause)}"
+        return _describe_unknown(check, outcome)
     if outcome.missing_findings:
         return f"{check} failed, but without the expected {', '.join(outcome.missing_findings)}"
     summary = first_clause(outcome.message or f"{check} failed")
     if name == "invariants" and not outcome.has_code(ErrorCode.NODE_CRASHED):
         summary = f"an invariant was violated: {summary}"
     return append_cause(_truncate_headline(outcome.summary) or summary, outcome.crash_cause)
+
+
+def _describe_unknown(check: str, outcome: CheckOutcome) -> str:
+    """Describe an unknown verdict. If the system did not work, say that instead of the verdict."""
+    for finding in outcome.findings:
+        if is_missing_failover(finding):
+            return f"no failover: {first_clause(finding.message)}"
+        if finding.code == FindingCode.BASELINE_FAILED:
+            return first_clause(finding.message)
+    reason = first_clause(outcome.message or "it gave no reason")
+    return f"no verdict from {check}: {append_cause(reason, outcome.crash_cause)}"
 
 
 def describe_check(name: str, *, is_property: bool) -> str:

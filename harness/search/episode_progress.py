@@ -70,5 +70,5 @@ class EpisodeTally:
     def describe_current(self) -> str:
         """Return the plan and the episode of the oldest run in progress, or ""."""
         for plan_name, episode in self._current.values():
-            return f"{plan_name}, {episode.title}"
+            return f"{plan_name}, episode {episode.label}"
         return ""

@@ -9,7 +9,7 @@ from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan
 from weaklink.nemesis.episodes.visits import group_episodes, list_visits
-from weaklink.nemesis.targets import TARGET_KEYS, TOGETHER
+from weaklink.nemesis.targets import BUSIEST, TARGET_KEYS, TOGETHER
 
 
 def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
@@ -19,8 +19,7 @@ def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
         return
     visits = list_visits(plan, system)
     episodes = group_episodes(plan.nemesis)
-    size = f"{pluralize(len(episodes), 'episode')}, in {pluralize(len(visits), 'visit')}"
-    yield f"The run has {size}:"
+    yield f"The run has {pluralize(len(episodes), 'episode')}:"
     width = max(len(name) for name, _ in episodes)
     for name, entries in episodes:
         targets = [
@@ -31,14 +30,21 @@ def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
         )
         where = f"on {join_with_conjunction(targets, 'and')}: " if targets else ""
         yield f"  {name:{width}}  {where}{faults}"
+    if len(visits) > len(episodes):
+        yield f"An episode runs once for each of its targets, which makes {len(visits)} visits."
+    if any(BUSIEST in visit.target_text for visit in visits):
+        yield (
+            "`busiest` is the node with the most traffic, which is usually the leader. "
+            "`second-node` and `third-node` are two other nodes."
+        )
     if any(visit.has_schedules for visit in visits):
         yield "The times of a schedule count from the start of each visit."
     if not all(visit.has_schedules for visit in visits):
         yield (
-            "A fault that takes nodes out lasts until the others serve updates, and then for its "
-            "duration."
+            "A fault that stops or isolates nodes lasts until the other nodes accept a write, and "
+            "then for its `duration`."
         )
-    yield "After each visit, the faults are healed, and the service check must pass."
+    yield "After each visit, the faults are healed, and the system must answer requests again."
     yield f"If the episodes take less than {format_duration(plan.time_limit)}, they repeat."
     for name, reason in plan.excluded_episodes.items():
         yield f"The episode {name} is excluded: {reason}"

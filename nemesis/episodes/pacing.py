@@ -262,7 +262,7 @@ class EpisodePacer:
                 )
             # The nodes that stopped last may be the only ones that are sure to have all data.
             elif not (yield from self._outages.await_chance(self._nodes_out, quiet_nodes)):
-                result.miss("the nodes that were left did not take over")
+                result.miss("the remaining nodes did not take over, which this episode allows")
         yield gen.sleep(duration)
         self._load.reserve({})
 
@@ -415,7 +415,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss("no snapshot was seen, so the node may have caught up from the log")
+            result.miss("if the system has snapshots, catching up from one may be untested")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""
@@ -489,9 +489,10 @@ class EpisodePacer:
         self._active.remove(fault)
         evidence = self._observer.fault_reports[fault.package.name].evidence
         if fault.entry.name == IO_ERROR.name and not evidence.get("failed"):
-            result.miss(f"no node tried to {fault.entry.options.get('call', 'sync')} a file")
+            call = fault.entry.options.get("call", "sync")
+            result.miss(f"no node tried to {call} a file, so none got the error")
         if cuts_guessed_link(fault.entry) and not evidence.get("dropped"):
-            result.miss("the nodes that lost each other had nothing to send")
+            result.miss("the link that was cut carried no messages, so the cut had no effect")
 
     def _heal_package(self, package: NemesisPackage) -> Script[None]:
         """End a fault, and try again if that fails, as when a member cannot be added yet."""

@@ -47,10 +47,14 @@ class EpisodeStart(Struct, frozen=True):
         return re.sub(r"-\d+$", "", self.name)
 
     @property
-    def title(self) -> str:
-        """The progress of a test, such as "isolate leader (7 of 24)", as the episode begins."""
-        total = f" of {self.total}" if self.number <= self.total else ""  # The visits may repeat.
-        return f"{_join_label(self.name, self.target)} ({self.number}{total})"
+    def is_for_rank(self) -> bool:
+        """Whether the target is a rank such as `busiest`, which tells a reader nothing."""
+        return self.target.rpartition(".")[2] in RANKS
+
+    @property
+    def label(self) -> str:
+        """The name with the target, such as "isolate leader", before a node has been chosen."""
+        return _join_label(self.name, "" if self.is_for_rank else self.target)
 
 
 class FailoverOutcome(StrEnum):
@@ -144,7 +148,7 @@ class RecordedEpisode(Struct, frozen=True):
     def place(self) -> str:
         """The episode's target, and the node that it stood for, such as "leader (n2)"."""
         target = self.header.target
-        is_rank = target.rpartition(".")[2] in RANKS  # Unlike a role, it tells a reader nothing.
+        is_rank = self.header.is_for_rank
         if self.outcome is None:
             return "" if is_rank else target
         if len(self.outcome.nodes) == 1 and self.outcome.nodes[0] != target:

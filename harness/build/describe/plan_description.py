@@ -13,13 +13,15 @@ from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, UNLIMITED_RATE, Plan, format_hosts
 from weaklink.nemesis.episodes.description import describe_episodes
 from weaklink.nemesis.faults import REGISTRY as FAULTS
 from weaklink.nemesis.faults.description import FaultDescriber
 from weaklink.nemesis.faults.options import FaultOptions
 from weaklink.nemesis.targets import parse_targets
 from weaklink.systems import get_system_traits
+
+_OWN_SYSTEMS = {PROGRAM: "Your program runs", SERVICES: "Your services run"}
 
 
 def describe_plan(plan: Plan) -> list[str]:
@@ -38,13 +40,14 @@ def _describe_cluster(resolved: ResolvedPlan) -> Iterator[str]:
     if plan.driver.is_simulated:
         place = "in the simulator"
     elif plan.driver is DriverMode.VM:
-        place = "in a deterministic guest"
+        place = "in a deterministic virtual machine"
     elif isinstance(plan.hosts, str):
-        place = "live on this machine"
+        place = "as real processes on this machine"
     else:
-        place = f"live on {format_hosts(plan.hosts)}"
+        place = f"as real processes on {format_hosts(plan.hosts)}"
+    system = _OWN_SYSTEMS.get(plan.system.name, f"The system `{plan.system.name}` runs")
     if resolved.valid_system is None:
-        yield f"The system {plan.system.name} runs {place}."
+        yield f"{system} {place}."
         return
     node_kinds = get_system_traits(plan.system.name).node_kinds
     nodes_by_kind: dict[str, list[str]] = {}
@@ -54,7 +57,7 @@ def _describe_cluster(resolved: ResolvedPlan) -> Iterator[str]:
         f"{pluralize(len(nodes), kind)} ({' '.join(nodes)})"
         for kind, nodes in nodes_by_kind.items()
     ]
-    yield f"The system {plan.system.name} runs {place}, with {join_with_conjunction(parts, 'and')}."
+    yield f"{system} {place}, with {join_with_conjunction(parts, 'and')}."
     if packages := RunPackages([resolved.valid_system]).list_installations():
         yield f"The first run downloads {join_with_conjunction(packages, 'and')} into your cache."
 
@@ -77,7 +80,7 @@ def _describe_clients(resolved: ResolvedPlan) -> str:
     if plan.has_episodes:
         length = "until the last episode ends,"
     return (
-        f"The workload {plan.workload.name} runs {length} with "
+        f"The workload `{plan.workload.name}` runs {length} with "
         f"{pluralize(plan.concurrency, 'client')}, {pace}."
     )
 

@@ -181,8 +181,8 @@ def _format_untested(result: CampaignResult) -> list[str]:
         if events := coverage.missed_events:
             total = len(events) + len(coverage.hit_events)
             missed.append(
-                f"faults timed at {len(events):,} of the {total:,} events of {system} (its kinds "
-                "of message, disk record and role change)"
+                "faults at the moment of a message, a disk write or a change of role "
+                f"({len(events):,} of the {total:,} kinds in {system})"
             )
     if missed:
         lines.append(

@@ -122,7 +122,7 @@ def _describe_plans(paths: Sequence[Path], root: Path, words: Sequence[str]) -> 
 
 
 def _format_matrix_size(cell_count: int) -> str:
-    return f" (a matrix of {pluralize(cell_count, 'cell')})"
+    return f" (a matrix of {pluralize(cell_count, 'combination')})"
 
 
 def _format_expectations(plan: Plan) -> str:
@@ -153,13 +153,14 @@ def validate_plans(
         cells = list(group)
         plan = cells[0]
         if plan.workload.name == NO_WORKLOAD:
-            echo(f"{plan.path}: ok: {plan.name}")
+            echo(f"{plan.path}: ok")
             echo("  Note: only the system was validated. `weaklink run` also needs a `workload`")
             continue
-        detail = _format_expectations(plan) or " (expects every check valid)"
+        detail = _format_expectations(plan)
         if plan.cell:
             detail = _format_matrix_size(len(cells))
-        echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{detail}")
+        title = f": {sanitize_line(plan.title)}" if plan.title else ""
+        echo(f"{plan.path}: ok{title}{detail}")
         for note in dict.fromkeys(note for cell in cells for note in list_validation_notes(cell)):
             echo(f"  Note: {note}")
         if explain:
@@ -177,10 +178,10 @@ def _print_explanation(cells: Sequence[Plan]) -> None:
     text = plan.path.read_text(encoding="utf-8-sig", errors="replace").rstrip()
     lines = ["", indent(text, "    "), ""]
     if plan.cell:
-        lines.append("Cells:")
+        lines.append("Combinations:")
         lines += [
             f"  {format_cell(cell.cell_labels)}{_format_expectations(cell)}" for cell in cells
         ]
-        lines += ["", "The first cell (select another with --set):"]
+        lines += ["", "The first combination (select another with --set):"]
     lines += [*describe_plan(plan), ""]
     echo(strip_control_chars("\n".join(lines)))

@@ -9,6 +9,7 @@ from random import Random
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interactive.shell.parser import NodeFaultCommand
 from weaklink.nemesis.actions import (
+    CLIENTS,
     Action,
     ActionResult,
     ClusterView,
@@ -103,9 +104,16 @@ def format_partition(groups: Sequence[Sequence[NodeId]]) -> str:
     """Format the sides of a partition.
 
     >>> format_partition([("n3",), ("n1", "n2")])
-    '[n3] | [n1 n2]'
+    'n3 is cut off from n1 n2'
+    >>> format_partition([("n1", "n2"), ("n3",), ("n4",)])
+    'n1 n2 are cut off from n3 n4; n3 is cut off from n4'
     """
-    return " | ".join(f"[{' '.join(group)}]" for group in groups)
+    phrases = []
+    for index, group in enumerate(groups[:-1]):
+        others = [node for later in groups[index + 1 :] for node in later]
+        verb = "is" if len(group) == 1 and CLIENTS not in group else "are"
+        phrases.append(f"{' '.join(group)} {verb} cut off from {' '.join(others)}")
+    return "; ".join(phrases)
 
 
 def format_action_result(node: NodeId, verb: str, result: ActionResult) -> str:

@@ -372,7 +372,7 @@ class InteractiveShell:
         unaffected = "clients"
         if any(CLIENTS in side for side in sides):
             unaffected = "the shell's sessions"
-        return f"{self._partition or outcome.reason}: {unaffected} still reach every node"
+        return f"{self._partition or outcome.reason}; {unaffected} still reach every node"
 
     def _apply_actions(self, *actions: Action) -> list[ActionResult]:
         if self._frontend is None:

@@ -146,10 +146,7 @@ def explain_no_response(node: NodeId, view: ClusterView, partition: str) -> str:
     if node in view.paused:
         return f"{node} is paused; continue it with `resume {node}`"
     if partition:
-        return (
-            f"partition {partition} is active: requests that need the leader or a majority may "
-            "block until `heal`"
-        )
+        return f"{partition}, so requests that need the leader or a majority may block until `heal`"
     if len((view.up - view.paused) & set(view.nodes)) * 2 <= len(view.nodes):
         return "no majority is up"
     has_leaders = any(role.name == "follower" for role in view.roles.values())

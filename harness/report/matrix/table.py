@@ -188,7 +188,7 @@ class MatrixTable:
     def describe_size(self) -> str:
         """Name the drivers, and count the cells and the runs."""
         parts = sorted({run.driver for run in self.record.runs})
-        parts += [pluralize(len(self.rows), "cell"), pluralize(len(self.record.runs), "run")]
+        parts += [pluralize(len(self.rows), "combination"), pluralize(len(self.record.runs), "run")]
         if missing := sum(row.missing for row in self.rows):
             parts.append(f"{missing:,} not run")
         return ", ".join(parts)
@@ -364,7 +364,7 @@ class MatrixTable:
         keys |= {f"expect.{name}": "valid" for name in row.missing_anomalies}
         entry = ", ".join(f"{key}: {value}" for key, value in keys.items())
         return (
-            "No anomaly: `expect` requires a violation that a cell did not have. If it should have "
+            "No anomaly: `expect` requires a violation that a run did not have. If it should have "
             f"none, give the plan a `matrix` with these dimensions and `include: [{{{entry}}}]`."
         )
 

@@ -27,7 +27,10 @@ from weaklink.harness.results.headlines import capitalize_sentence
 from weaklink.harness.results.saved_table import get_runs_directory
 
 MARKS = {Verdict.VALID: "✓", Verdict.UNKNOWN: "?", Verdict.INVALID: "✗"}
-LEGEND = "✓ passed, ✗ failed, ? no verdict, - not tested. A time is the longest in its episode."
+LEGEND = (
+    "✓ passed, ✗ failed, ? no verdict, - not tested. A time is the episode's longest wait for a "
+    "failover or a recovery."
+)
 
 
 class OverviewCell(Struct, frozen=True):
@@ -136,8 +139,8 @@ def describe_scope(table: EpisodeTable) -> str:
         return "This run is one cluster of a test that used several."
     if len(table.runs) > 1:
         return (
-            f"The test used {len(table.runs):,} clusters, each in a run of its own. Apart from the "
-            "episodes and findings, this report describes only this run."
+            f"The test used {len(table.runs):,} clusters, and saved each as a separate run. The "
+            "episodes and findings cover the whole test, and the rest of this report only this run."
         )
     return ""
 

@@ -118,7 +118,7 @@ def _describe_longest_outage(history: History, availability: Mapping[str, Any]) 
         return text
     middle = availability.get("longest_from_ns", 0) + availability["longest_ns"] // 2
     episode = find_episode_at(find_episodes(history), middle)
-    return f"{text}. That was in {episode.title}" if episode else text
+    return f"{text}. The outage was in {episode.title}" if episode else text
 
 
 def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:
@@ -307,7 +307,8 @@ def _describe_frequent_error(error: FrequentError) -> str:
 def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
     if not counts:
         return []
-    return [", ".join(f"{count:,} {reason}" for reason, count in counts.items())]
+    phrases = [f"{pluralize(count, 'request')} {reason}" for reason, count in counts.items()]
+    return [", ".join(phrases)]
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:

@@ -37,6 +37,7 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import FORMAT_VERSION
+from weaklink.harness.plan.schema import PROGRAM, SERVICES
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.proof_view import ProofView
@@ -74,7 +75,12 @@ from weaklink.harness.results.headlines import (
     format_headline,
 )
 from weaklink.harness.results.logged_errors import LoggedError
-from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
+from weaklink.harness.results.node_logs import (
+    LogLine,
+    list_nodes_with_logs,
+    read_all_logs,
+    separate_stack_dumps,
+)
 from weaklink.harness.results.outcomes import INVARIANTS_CHECK, CheckOutcome, primary_failures
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_directory import (
@@ -116,6 +122,11 @@ MAX_ERRORS = 6
 MAX_NOTES = 8
 MAX_LINE_CHARS = 240
 MAX_DETAILS_CHARS = 3_000
+
+_SILENT_NODES_NOTE = (
+    "The nodes printed nothing once they had started, so their logs do not explain the failure. "
+    "If your program can log more to standard output or standard error, turn that on."
+)
 
 
 class ReportedNodeState(Struct, frozen=True):
@@ -258,11 +269,15 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     prior_faults = list_faults_until(history, failure_time)
     latest_faults = prior_faults[-MAX_FAULTS:]
 
-    run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
+    run_description = (
+        f'{run.system.name}, plan "{plan.name}", seed {plan.seed}, driver {run.system.driver}'
+    )
     remarks = [*run.warnings, *map(str, merge_node_notes(run.notes))]
     logs, dumps = separate_stack_dumps(read_all_logs(run.directory))
     if additions.failure_logs is not None:
         logs, _ = separate_stack_dumps(additions.failure_logs)
+    if not error and _has_silent_programs(run, logs):
+        remarks.insert(0, _SILENT_NODES_NOTE)
     failure_fields = _list_failure_fields(run, findings)
     if anomaly or divergence or plan.driver.is_simulated or not failure_fields:
         log_lines = select_lines_around(logs, divergence.time if divergence else failure_time)
@@ -430,6 +445,13 @@ def _load_failure_recording(run_dir: Path, failures: Mapping[str, CheckOutcome])
         return load_recording(run_dir) or Recording()
     except UserError:  # The run's page says that the file is damaged.
         return Recording()
+
+
+def _has_silent_programs(run: CheckedRun, logs: Sequence[LogLine]) -> bool:
+    """Return whether the user's programs have logs, but without a line from after their start."""
+    if run.plan.system.name not in (PROGRAM, SERVICES) or not list_nodes_with_logs(run.directory):
+        return False
+    return all(line.time == 0 for line in logs)
 
 
 def _list_failure_fields(

@@ -9,7 +9,7 @@ import msgspec
 
 from weaklink.harness.analysis.outages import find_fault_impacts
 from weaklink.harness.base.durations import MS, format_duration, format_time
-from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import History
 from weaklink.harness.report.palette import get_fault_color
@@ -115,6 +115,15 @@ def build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str
     }
 
 
+# What the counters of a power failure mean, and their units.
+_FILE_LOSSES = {
+    "lost": ("unsynced data lost in {}", "file"),
+    "bytes": ("{} cut off", "byte"),
+    "torn": ("{} torn", "file"),
+    "synced": ("{} already synced", "file"),
+}
+
+
 def _format_counter(name: str, value: Any) -> str:
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
@@ -130,11 +139,17 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
     'dropped 214, moved 3.443 s'
     >>> format_evidence({"exit 0": 1, "signal 6": 3})
     'exit 0 (once), signal 6 (3 times)'
+    >>> format_evidence({"lost": 1, "bytes": 52, "synced": 6})
+    'unsynced data lost in 1 file, 52 bytes cut off, 6 files already synced'
     """
+    counts_files = "lost" in evidence and "bytes" in evidence  # Only a program's power failure.
     parts = []
     for name, value in evidence.items():
         if isinstance(value, Mapping):
             parts.append(f"{name}: {format_evidence(value)}" if value else str(name))
+        elif counts_files and name in _FILE_LOSSES and isinstance(value, int):
+            phrase, unit = _FILE_LOSSES[name]
+            parts.append(phrase.format(pluralize(value, unit)))
         else:
             parts.append(_format_counter(name, value))
     return sanitize_line(", ".join(parts))

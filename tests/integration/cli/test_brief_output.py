@@ -83,7 +83,7 @@ def test_fail_fast_lets_other_workers_finish_and_starts_no_more(capsys: Output) 
 
 def test_fail_fast_marks_the_remaining_cells_of_a_matrix(capsys: Output) -> None:
     assert main("run bad.yaml --matrix rate=50,60,70 --jobs 1 --fail-fast".split()) == 1
-    assert "(sim, 3 cells, 1 run, 2 not run)" in capsys.readouterr().out
+    assert "(sim, 3 combinations, 1 run, 2 not run)" in capsys.readouterr().out
 
 
 def test_fuzz_ends_with_what_it_did_not_test(capsys: Output) -> None:

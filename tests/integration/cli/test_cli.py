@@ -301,7 +301,7 @@ def test_validate_confirms_valid_plans_beside_an_invalid_one(capsys: Output) -> 
 
 def test_validate_confirms_valid_plan(capsys: Output) -> None:
     assert main(["validate", "toy"]) == 0
-    assert capsys.readouterr().out == "plans/toy.yaml: ok: A toy (expects every check valid)\n"
+    assert capsys.readouterr().out == "plans/toy.yaml: ok: A toy\n"
 
 
 def test_run_prints_one_json_object_per_run(capsys: Output) -> None:

@@ -78,7 +78,7 @@ def test_main_run_has_all_episodes_and_links_to_the_other_findings(runs: list[Pa
     assert list_links(first) >= {path.resolve() for path in (*expected, second / "report.html")}
     for run in (first, second):
         for name in ("failure.md", "report.html"):
-            assert "the run ended with" not in (run / name).read_text()
+            assert "the run stopped early" not in (run / name).read_text()
 
 
 def test_later_run_points_to_the_main_run_and_has_only_its_own_episodes(runs: list[Path]) -> None:
@@ -112,7 +112,7 @@ def test_copy_of_the_main_run_keeps_its_own_graph_and_the_other_findings_as_text
     assert "No recovery" in read_overview(copy)
     assert main(["check", "bug"]) == EXIT_FAILED
     output = capsys.readouterr().out
-    assert "No recovery" in output and "the run ended with" not in output
+    assert "No recovery" in output and "the run stopped early" not in output
 
 
 def test_run_that_only_has_the_name_of_a_sibling_is_not_linked(runs: list[Path]) -> None:

@@ -119,7 +119,7 @@ def test_database_node_can_be_partitioned(run_token: str) -> None:
     assert code == 0, output
     assert rejected.startswith("rejected: this node is not the leader")
     assert rejected.endswith("\n  n1 is the leader: `use n1`")
-    assert partitioned == "[n3] | [n1 n2 m1 m2 m3]: clients still reach every node"
+    assert partitioned == "n3 is cut off from n1 n2 m1 m2 m3; clients still reach every node"
     assert wait_for_leaked_processes(run_token, 0) == []
 
 

@@ -128,5 +128,5 @@ def test_only_a_guessed_link_may_carry_no_messages(link: list[str], exit_code: i
     cut = {"episode": "cut", "fault": "partition", "links": [link]}
     result, _ = run_script(lambda _: None, nemesis=[cut], time_limit="1ms")
     assert result.exit_code == exit_code
-    is_remarked = "had nothing to send" in str(result.last_visit.outcome.missed_effects)
+    is_remarked = "carried no messages" in str(result.last_visit.outcome.missed_effects)
     assert is_remarked == (exit_code == EXIT_OK)

@@ -85,7 +85,7 @@ def test_piped_output_gets_periodic_plain_lines(monkeypatch: pytest.MonkeyPatch)
         assert isinstance(display, RunProgressLines)
         display.update(STATUS, [make_op(0, "invoke", "read"), make_op(0, "ok", "read")])
     assert out.getvalue() == (
-        "x (seed 1): 1 ops (1 ok, 0 failed, 0 unknown), active faults: none, 8 s left\n"
+        "x (seed 1): 1 ops (1 ok, 0 failed, 0 unknown); active faults: none; 8 s left\n"
     )
 
 
@@ -109,3 +109,18 @@ def test_activity_is_shown_only_on_a_terminal_and_then_erased(is_terminal: bool)
     with show_activity("writing", out):
         assert ("writing" in out.getvalue()) == is_terminal
     assert out.getvalue().endswith("\r\x1b[K\r") == is_terminal
+
+
+@pytest.mark.parametrize(
+    ("target", "text"),
+    [
+        ("leader", "episode 2 of 3: isolate leader"),
+        ("busiest", "episode 2 of 3: isolate"),
+        ("kv.second-node", "episode 2 of 3: isolate"),
+    ],
+)
+def test_progress_counts_the_rows_of_the_table(target: str, text: str) -> None:
+    header = {"name": "isolate", "target": target, "number": 3, "total": 36}
+    progress = RunProgress(["no-faults", "isolate", "crash"])
+    progress.update([Op(time=0, process="watch", type="info", f="episode", value=header)])
+    assert progress.format_time_left(0, 1) == text

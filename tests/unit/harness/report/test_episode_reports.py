@@ -122,9 +122,9 @@ def test_key_of_a_chart_joins_the_visits_of_an_episode() -> None:
 
 
 def test_progress_follows_the_episodes_instead_of_the_time_limit() -> None:
-    progress = RunProgress()
+    progress = RunProgress(["crash", "pause"])
     progress.update([op for op in HISTORY.ops if op.time < 150 * MS])
-    assert progress.format_time_left(150 * MS, 30 * MS) == "crash n2 (2 of 3)"
+    assert progress.format_time_left(150 * MS, 30 * MS) == "episode 1 of 2: crash n2"
     assert progress.estimate_elapsed(150 * MS, 30 * MS) == 10 * MS
 
 

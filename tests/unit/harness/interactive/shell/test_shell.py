@@ -149,7 +149,7 @@ def test_partition_cuts_both_directions_between_groups_and_nothing_else() -> Non
     action = fault_commands.build_partition_action(sides)
     assert isinstance(action, DropLinks)
     assert set(action.links) == links
-    assert fault_commands.format_partition(sides) == "[n3] | [n1 n2]"
+    assert fault_commands.format_partition(sides) == "n3 is cut off from n1 n2"
 
 
 def test_partition_with_one_group_isolates_it() -> None:
@@ -201,12 +201,12 @@ def test_history_has_a_line_for_each_command_and_event() -> None:
     log = ShellSessionLog(REGISTER_COMMANDS)
     read = invoke("read", key="x", time=SECOND)
     log.record_operation("read x", read, ok(read, 5, node="n1"), "n3", "")
-    log.record_event(2 * SECOND, "partition n3", "[n3] | [n1 n2]")
+    log.record_event(2 * SECOND, "partition n3", "n3 is cut off from n1 n2")
     log.record_event(3 * SECOND, "", "session expired", "n3")
     assert log.format_history().splitlines() == [
         "time   node  command       response",
         "1.0 s  n1    read x        5",
-        "2.0 s        partition n3  [n3] | [n1 n2]",
+        "2.0 s        partition n3  n3 is cut off from n1 n2",
         "3.0 s  n3    *             session expired",
     ]
 
@@ -220,12 +220,12 @@ def test_history_is_sorted_by_time() -> None:
 
 def test_node_table_marks_a_stale_leader() -> None:
     cluster = make_view(up=("n1", "n2"), paused=("n1",))
-    assert format_node_table(cluster, {"n2": "x=9"}, "[n1] | [n2 n3]").splitlines() == [
+    assert format_node_table(cluster, {"n2": "x=9"}, "n1 is cut off from n2 n3").splitlines() == [
         "node  state   role          epoch  data",
         "n1    paused  stale leader  1      ?",
         "n2    up      leader        2      x=9",
         "n3    down    follower      2      ?",
-        "partition: [n1] | [n2 n3]",
+        "partition: n1 is cut off from n2 n3",
     ]
 
 
@@ -249,6 +249,8 @@ def test_timeout_hint_names_the_active_fault() -> None:
         explain_no_response("n3", make_view(paused=("n3",)), "x")
         == "n3 is paused; continue it with `resume n3`"
     )
-    assert "[n3] | [n1 n2]" in explain_no_response("n3", make_view(), "[n3] | [n1 n2]")
+    assert "n3 is cut off from n1 n2" in explain_no_response(
+        "n3", make_view(), "n3 is cut off from n1 n2"
+    )
     assert explain_no_response("n1", make_view(up=("n1",)), "") == "no majority is up"
     assert explain_no_response("n1", make_view(), "") == ""

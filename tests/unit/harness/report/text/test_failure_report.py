@@ -446,3 +446,15 @@ def test_own_statements_that_ran_are_named_as_a_possible_cause(
     report = write_failure_report(tmp_path, results, builder.build_history(), plan=plan)
     for text in (report.attribution.reason, report.cause):
         assert suspect in text if suspect else "plan's own" not in text
+
+
+@pytest.mark.parametrize(("last_time", "is_silent"), [(0, True), (2, False)])
+def test_note_says_that_programs_logged_only_their_start(
+    tmp_path: Path, last_time: int, is_silent: bool
+) -> None:
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "node.log").write_text(f"{0:14.6f} listening\n{last_time:14.6f} ready\n")
+    plan = replace(PLAN, system=ComponentSpec("program"))
+    results = {"coverage": unknown_result(FindingCode.TOO_FEW_OPERATIONS)}
+    report = write_failure_report(tmp_path, results, plan=plan)
+    assert any("printed nothing" in note for note in report.notes) == is_silent

@@ -52,6 +52,8 @@ def inject(time: int, f: str, nodes: str, description: str = "") -> list[Any]:
         ("lose-unsynced", "n1", "n1 lost unsynced writes", "lose-unsynced n1: power failure"),
         ("fill-disk", "n1", "n1 full", "fill-disk n1"),
         ("slow-disk", "n1", "n1 syncs +20 ms", "slow-disk n1: syncs +20 ms"),
+        ("io-error", "n1", "n1 syncs of * fail", "io-error n1: syncs fail"),
+        ("io-error", "n1", "n1 syncs of *.wal fail", "io-error n1: syncs of *.wal fail"),
         ("kill", "n1 n2", "", "kill n1 n2"),
     ],
 )
