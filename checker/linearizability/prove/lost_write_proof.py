@@ -33,7 +33,7 @@ def explain_losses(history: History, losses: Sequence[KeyLoss]) -> Anomaly:
     example = "" if count == 1 else "for the first of them, "
     violation = _build_proof(history, loss).build(
         FindingCode.LOST_WRITE.rule.reword(headline=f"{summary} (lost write)"),
-        f"{summary}: {example}reads returned {answers} once the system was at rest",
+        f"{summary}: {example}reads returned {answers} after the faults had ended",
         lost_write=get_call(history, loss.updates[0].op_id),
         similar_ops=[history.op_index(op.op_id) for op in loss.witnesses[1:MAX_SHOWN_WITNESSES]],
         fields={"count": count, "keys": len(losses)},

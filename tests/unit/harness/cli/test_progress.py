@@ -122,5 +122,5 @@ def test_activity_is_shown_only_on_a_terminal_and_then_erased(is_terminal: bool)
 def test_progress_counts_the_rows_of_the_table(target: str, text: str) -> None:
     header = {"name": "isolate", "target": target, "number": 3, "total": 36}
     progress = RunProgress(["no-faults", "isolate", "crash"])
-    progress.update([Op(time=0, process="watch", type="info", f="episode", value=header)])
+    progress.update([Op(index=0, time=0, process="watch", type="info", f="episode", value=header)])
     assert progress.format_time_left(0, 1) == text
