@@ -536,7 +536,7 @@ def try_load_columnar(
     """
     if not is_large_file(data):
         return None
-    from weaklink.harness.history.columnar import build_columns
+    from weaklink.harness.history.columnar import build_columns, count_newlines
 
     batches = map(msgspec.json.Decoder(op_type).decode_lines, _iter_line_batches(data))
     events = map(astuple, chain.from_iterable(batches))
@@ -547,7 +547,7 @@ def try_load_columnar(
         return None
     if columns is None:
         return None
-    line_numbers = _line_numbers(data, len(columns))
+    line_numbers = _line_numbers(data, count_newlines(data), len(columns))
     if line_numbers is not None and len(line_numbers) != len(columns):
         return None  # A line does not have exactly one op.
     return History.from_columns(columns, source=source, line_numbers=line_numbers)
@@ -571,14 +571,14 @@ def load_line_by_line(data: bytes, source: str) -> History:
             ops = _DECODER.decode_lines(data)
         except JSON_DECODE_ERRORS:
             ops = _decode_each_line(data, source)
-        line_numbers = _line_numbers(data, len(ops))
+        line_numbers = _line_numbers(data, data.count(b"\n"), len(ops))
         validate_op_types(ops, source, line_numbers)
         return History(ops, source=source, line_numbers=line_numbers)
 
 
-def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
+def _line_numbers(data: bytes, newline_count: int, op_count: int) -> list[int] | None:
     """Return each op's line number, or None if no line is blank (op `i` is on line `i + 1`)."""
-    line_count = data.count(b"\n")
+    line_count = newline_count
     if not data.endswith(b"\n"):
         line_count += 1
     if line_count == op_count:

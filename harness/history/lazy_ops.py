@@ -10,7 +10,8 @@ from weaklink.harness.history.column_kernels import decode_ops
 from weaklink.harness.history.columnar import HistoryColumns
 from weaklink.harness.history.op import Op
 
-_MAX_LAZY_OPS = 1_000  # After this many individual accesses, all ops are decoded.
+_BLOCK_OPS = 16  # Neighbors are often needed too, and these cost about as much as starting to decode.
+_MAX_LAZY_BLOCKS = 1_000  # After this many blocks, all ops are decoded.
 
 
 class LazyOps(Sequence[Op]):
@@ -22,7 +23,7 @@ class LazyOps(Sequence[Op]):
     def __init__(self, columns: HistoryColumns) -> None:
         self._columns = columns
         self._size = len(columns)
-        self._cache: dict[int, Op] = {}
+        self._blocks: dict[int, list[Op]] = {}
         self._all_ops: list[Op] | None = None
 
     def __len__(self) -> int:
@@ -36,13 +37,15 @@ class LazyOps(Sequence[Op]):
         if (
             self._all_ops is not None
             or isinstance(index, slice)
-            or len(self._cache) >= _MAX_LAZY_OPS
+            or len(self._blocks) >= _MAX_LAZY_BLOCKS
         ):
             return self._decode_all()[index]
-        index = range(len(self))[index]
-        if index not in self._cache:
-            (self._cache[index],) = decode_ops(self._columns, index, index + 1)
-        return self._cache[index]
+        block, offset = divmod(range(self._size)[index], _BLOCK_OPS)
+        if block not in self._blocks:
+            start = block * _BLOCK_OPS
+            stop = min(start + _BLOCK_OPS, self._size)
+            self._blocks[block] = decode_ops(self._columns, start, stop)
+        return self._blocks[block][offset]
 
     def __iter__(self) -> Iterator[Op]:
         return iter(self._decode_all())
@@ -57,7 +60,7 @@ class LazyOps(Sequence[Op]):
 
     def _decode_all(self) -> list[Op]:
         if self._all_ops is None:
-            self._cache = {}
+            self._blocks = {}
             with gc_paused():
                 self._all_ops = decode_ops(self._columns, 0, self._size)
         return self._all_ops

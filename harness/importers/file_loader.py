@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -276,7 +277,7 @@ def detect_format(data: bytes, source: str) -> str:
         )
     if JSON_LOG_START.match(data[:HEAD_BYTES].decode(errors="replace")):
         return "log"
-    for line_number, line in enumerate(data[:HEAD_BYTES].split(b"\n"), 1):
+    for line_number, line in enumerate(BytesIO(data[:HEAD_BYTES]), 1):
         line = line.strip()
         if not line or line.startswith(b";"):
             continue

@@ -29,7 +29,12 @@ from weaklink.checker.linearizability.decide.monitors.bad_prefix import (
     find_shortest_bad_prefix,
     return_ranks,
 )
-from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
+from weaklink.checker.linearizability.encode.operations import (
+    Operation,
+    as_op_table,
+    classify_ops,
+    take_prefix,
+)
 from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.harness.history.values import value_key, values_equal
@@ -50,13 +55,16 @@ def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     if not register.is_applicable(model, ops) or model.initial()[0] is not None:
         return False
     written: set[Hashable] = set()
-    for op in ops:
-        if op.f == "refused" and (op.result is UNKNOWN or values_equal(op.result, op.value[0])):
+    classes, class_ids = classify_ops(ops)  # Most histories are rejected after a few operations.
+    for class_id in class_ids:
+        f, value, result = classes[class_id]
+        if f == "refused" and (result is UNKNOWN or values_equal(result, value[0])):
             return False
-        if op.f == "cas" or (op.f == "write" and op.value is not None):
-            if op.written_value is None or value_key(op.written_value) in written:
+        if f == "cas" or (f == "write" and value is not None):
+            stored = value[1] if f == "cas" else value
+            if stored is None or value_key(stored) in written:
                 return False
-            written.add(value_key(op.written_value))
+            written.add(value_key(stored))
     return True
 
 
