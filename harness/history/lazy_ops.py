@@ -10,7 +10,7 @@ from weaklink.harness.history.column_kernels import decode_ops
 from weaklink.harness.history.columnar import HistoryColumns
 from weaklink.harness.history.op import Op
 
-_BLOCK_OPS = 16  # Neighbors are often needed too, and these cost about as much as starting to decode.
+_BLOCK_OPS = 16  # Decoding these takes about as long as preparing to decode any.
 _MAX_LAZY_BLOCKS = 1_000  # After this many blocks, all ops are decoded.
 
 

@@ -115,7 +115,7 @@ def _has_native_fields(data: bytes) -> bool:
     first_line = next(line for line in head.split(b"\n", 64) if line.strip())
     names = "time", "index", "process", "f"
     with suppress(*JSON_DECODE_ERRORS):
-        members = msgspec.json.decode(first_line, type=dict[str, msgspec.Raw])
+        members = _MEMBERS_DECODER.decode(first_line)
         return all(name in members for name in names)
     return all(f'"{name}"'.encode() in first_line for name in names)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress
 from typing import Any, overload
@@ -209,9 +210,11 @@ class OperationTable(Sequence[Operation]):
         """Return the rows as Operation objects, which are created on first use and cached."""
         if self._ops is None:
             classes = list(self.classes)
+            calls, rets, class_ids, op_ids = self.as_lists()
+            rows = zip(map(classes.__getitem__, class_ids), calls, rets, op_ids, strict=True)
             self._ops = [
-                Operation(*classes[c], call, ret, op_id)
-                for call, ret, c, op_id in zip(*self.as_lists(), strict=True)
+                Operation(f, value, result, call, ret, op_id)
+                for (f, value, result), call, ret, op_id in rows
             ]
         return self._ops
 
@@ -260,6 +263,14 @@ def classify_ops(ops: Iterable[Operation]) -> tuple[Sequence[OpClass], list[int]
     if isinstance(ops, OperationTable):
         return ops.classes, as_list(ops.columns[2])
     return _intern_classes([(op.f, op.value, op.result) for op in ops])
+
+
+def group_by_class(ops: Sequence[Operation]) -> Iterable[list[Operation]]:
+    """Return a list of the operations of each distinct `(f, argument, result)`."""
+    groups: dict[int, list[Operation]] = defaultdict(list)
+    for op, class_id in zip(ops, classify_ops(ops)[1], strict=True):
+        groups[class_id].append(op)
+    return groups.values()
 
 
 def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[int]]:

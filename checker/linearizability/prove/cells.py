@@ -106,7 +106,10 @@ class CellView:
         return False
 
     def list_writes(self, op: Operation) -> Iterable[CellWrite]:
-        """Return what an operation stores, at most once for each cell."""
+        """Return what an operation stores, at most once for each cell.
+
+        The result may depend only on the operation's name, argument and result.
+        """
         return ()
 
     def list_observations(self, op: Operation) -> Iterable[CellObservation]:

@@ -35,7 +35,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.encode.operations import Operation, group_by_class
 from weaklink.checker.linearizability.prove.cells import (
     ANY_CELL,
     CellObservation,
@@ -189,9 +189,9 @@ class SourceIndex:
         self.cells = cells
         self._writers: dict[Hashable, dict[Hashable, list[Operation]]] = defaultdict(dict)
         self._sorted: dict[Hashable, list[Operation]] = {}
-        for op in cells.ops:
-            for write in cells.list_writes(op):
-                self._writers[write.cell].setdefault(write.value, []).append(op)
+        for ops in group_by_class(cells.ops):
+            for write in cells.list_writes(ops[0]):
+                self._writers[write.cell].setdefault(write.value, []).extend(ops)
 
     def find(self, observation: CellObservation) -> Iterator[Operation]:
         """Yield all of them except the observer, whenever they ran, the last to return first."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from weaklink.checker.linearizability.prove.subset.bounded_check import (
     BoundedChecker,
     to_checkable_history,
 )
-from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper
+from weaklink.checker.models.base import BLIND, OBSERVER, Model, ModelWrapper
 from weaklink.harness.history.values import value_key
 
 PROBE_OP = "look whether it is this"
@@ -70,14 +70,15 @@ def find_possible_states(
     if states is None or len(states) > MAX_PROBED_STATES:
         return []
 
+    keys = [value_key(state) for state in states if state is not UNCHOSEN_STATE]
+    late_keys = _collect_late_states(table, ops, class_ids, last_op)
     checker = BoundedChecker(budget, MAX_PROBE_WORK)
-    possible_states = []
-    for state in states:
-        if state is UNCHOSEN_STATE:
+    possible_keys: set[Hashable] = set()
+    for key in sorted(keys, key=lambda key: key in late_keys):
+        if key in late_keys and possible_keys:  # An earlier probe found a linearization.
+            possible_keys.add(key)
             continue
-        probe = Operation(
-            PROBE_OP, value_key(state), None, last_op.call, last_op.ret, last_op.op_id
-        )
+        probe = Operation(PROBE_OP, key, None, last_op.call, last_op.ret, last_op.op_id)
         probed = replace(
             example, ops=[probe if op.op_id == last_op.op_id else op for op in example.ops]
         )
@@ -85,8 +86,24 @@ def find_possible_states(
         if is_impossible is None or checker.is_exhausted:
             return []
         if not is_impossible:
-            possible_states.append(state)
-    return possible_states
+            possible_keys.add(key)
+    return [state for state in states if value_key(state) in possible_keys]
+
+
+def _collect_late_states(
+    table: StateTable, ops: Sequence[Operation], class_ids: Sequence[int], last_op: Operation
+) -> set[Hashable]:
+    """Return the `value_key` of states that any linearization of the other `ops` allows.
+
+    These are the fixed results of updates that began after `last_op`, whose return is the last
+    event. A completed update is in every linearization, and a blind one can be appended to any.
+    """
+    targets = {
+        table.target_states[class_id]
+        for op, class_id in zip(ops, class_ids, strict=True)
+        if op.call > last_op.call and (op.is_certain or table.kinds[class_id] == BLIND)
+    }
+    return {value_key(table.states[target]) for target in targets - {ILLEGAL}}
 
 
 def _list_surviving_states(

@@ -240,15 +240,17 @@ def test_long_read_lists_all_possible_values() -> None:
 
 
 @pytest.mark.slow
-def test_states_that_real_time_rules_out_would_fail_their_probes(
+def test_probes_confirm_what_real_time_says_about_states(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
     paths = {seed: tmp_path / f"{seed}.jsonl" for seed in seeds(20)}
     for seed, path in paths.items():
-        write_history(CheckCase(1_000, 3, has_stale_read=True), path, seed)
+        case = CheckCase(1_000, 3, has_stale_read=True, unknown_percent=seed % 2)
+        write_history(case, path, seed)
     messages = [check(path, "cas-register").message for path in paths.values()]
     assert any("could only have been" in message for message in messages)
     monkeypatch.setattr(possible_states, "_list_surviving_states", lambda table, *_: table.states)
+    monkeypatch.setattr(possible_states, "_collect_late_states", lambda *_: set())
     assert messages == [check(path, "cas-register").message for path in paths.values()]
 
 
