@@ -179,9 +179,10 @@ def _load_entries(
         from weaklink.harness.importers.edn_loader import iter_edn_rows, load_edn
 
         history, names = load_edn(data, source, split_key)
+        may_omit_values = data.count(b":value ") < len(history)
         read_rows = partial(iter_edn_rows, data, source, select_unused_fields(names, mapping))
     else:
-        history, names = load_json(data, source, split_key)
+        history, names, may_omit_values = load_json(data, source, split_key)
         read_rows = partial(iter_json_rows, data, source)
         if not set(names).isdisjoint(DETAIL_FIELDS):
             history.details = extract_details(history, list(read_rows()))
@@ -197,8 +198,8 @@ def _load_entries(
         fields.reject_possible_values()
         fields.reject_possible_context()
         history.unused_fields = fields.list_names()
-    value_name, null = (b":value ", b"nil") if format == "edn" else (b'"value"', b"null")
-    if data.count(value_name) < len(history):  # Otherwise no entry omits it.
+    if may_omit_values:
+        null = b"nil" if format == "edn" else b"null"
         require_recorded_values(history, read_rows, source, may_have_nulls=null in data)
     require_key_in_invocation(history, source)
     return history

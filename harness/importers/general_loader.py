@@ -39,8 +39,8 @@ _OPTIONAL_FIELDS = frozenset(
 )
 
 
-class LenientOp(Struct, kw_only=True, gc=False):
-    """A third-party op, where every field but `type` may be missing. The order is that of `Op`."""
+class BasicOp(Struct, kw_only=True, gc=False):
+    """The first fields of a `LenientOp`. Most tools record no others."""
 
     index: int | None = None
     time: int | None = None
@@ -50,6 +50,11 @@ class LenientOp(Struct, kw_only=True, gc=False):
     value: Any = None
     error: Any = UNSET
     key: Any = UNSET
+
+
+class LenientOp(BasicOp, kw_only=True):
+    """A third-party op, where every field but `type` may be missing. The order is that of `Op`."""
+
     node: Any = UNSET
     session: Any = UNSET
     seq: Any = UNSET

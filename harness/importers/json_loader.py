@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from operator import attrgetter, eq
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -26,6 +26,7 @@ from weaklink.harness.history.history import (
 )
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 from weaklink.harness.importers.general_loader import (
+    BasicOp,
     LenientOp,
     event_to_fields,
     history_from_rows,
@@ -49,17 +50,40 @@ class _StrictLenientOp(LenientOp, forbid_unknown_fields=True):
     """A `LenientOp` that fails to decode if the entry has another field."""
 
 
-def load_json(data: bytes, source: str, split_key: bool) -> tuple[History, list[str]]:
+class _StrictBasicOp(BasicOp, kw_only=True, forbid_unknown_fields=True):
+    """A `BasicOp` that fails to decode if the entry has another field, or lacks `value`."""
+
+    value: Any
+
+
+class LoadedJson(NamedTuple):
+    """The content of a JSON file.
+
+    Attributes:
+        history: The history.
+        names: Names that include those of all the file's fields that `Op` does not have.
+        may_omit_values: Whether an entry may lack the field `value`.
+    """
+
+    history: History
+    names: list[str]
+    may_omit_values: bool
+
+
+def load_json(data: bytes, source: str, split_key: bool) -> LoadedJson:
     """Load JSON Lines or a JSON array. With `split_key`, values are `[key value]` pairs.
 
-    Returns:
-        The history, and names that include those of all the file's fields that `Op` does not have.
+    The narrowest type of op is tried first, because it is the fastest. A file with other fields
+    usually has them in its first lines, so little work is lost.
     """
     is_array = JSON_ARRAY_START.match(data) is not None
     is_native = not is_array and _has_native_fields(data)
-    op_type = _StrictOp if is_native else _StrictLenientOp
-    if not is_array and (history := try_load_columnar(data, source, op_type, split_key=split_key)):
-        return history, list(next(iter_first_records(data), ()))
+    if not is_array:
+        for op_type in (_StrictOp,) if is_native else (_StrictBasicOp, _StrictLenientOp):
+            if history := try_load_columnar(data, source, op_type, split_key=split_key):
+                first_names = list(next(iter_first_records(data), ()))
+                may_omit = op_type is not _StrictBasicOp and _may_omit_values(data, history)
+                return LoadedJson(history, first_names, may_omit)
     history = _load_known_fields(data, source, split_key, is_array=is_array, is_native=is_native)
     names: dict[str, msgspec.Raw] = {}
     for line, text in _split_json_records(data, source):
@@ -67,7 +91,11 @@ def load_json(data: bytes, source: str, split_key: bool) -> tuple[History, list[
             names |= _MEMBERS_DECODER.decode(text)
         except JSON_DECODE_ERRORS as error:
             raise json_decode_error(error, text, SourceLocation(source, line)) from None
-    return history, list(names)
+    return LoadedJson(history, list(names), _may_omit_values(data, history))
+
+
+def _may_omit_values(data: bytes, history: History) -> bool:
+    return data.count(b'"value"') < len(history)
 
 
 def _load_known_fields(

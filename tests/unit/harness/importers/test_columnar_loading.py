@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
+from tests.support.history_files import describe_loaded, load_text
 from tests.support.seeds import Seeds
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.history import (
@@ -236,7 +237,7 @@ def write_long_file(path: Path, *extra_lines: str) -> int:
 
 
 def test_long_file_is_columnar_and_its_ops_are_decoded_lazily(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     size = write_long_file(tmp_path / "x.jsonl")
     history = load(tmp_path / "x.jsonl")
@@ -246,8 +247,33 @@ def test_long_file_is_columnar_and_its_ops_are_decoded_lazily(
     assert [op.index for op in history.ops[:5]] == list(range(5))
     with pytest.raises(IndexError):
         history.ops[size]
-    assert size > 1000  # Exceeds the limit for decoding ops one at a time.
+    monkeypatch.setattr("weaklink.harness.history.lazy_ops._MAX_LAZY_BLOCKS", 10)
     assert [history.ops[i].index for i in range(size)] == list(range(size))
+
+
+@pytest.mark.parametrize(
+    ("last_fields", "error"),
+    [
+        ({"value": 1}, None),
+        ({"value": 1, "node": "n1"}, None),
+        ({"value": 1, "host": "a"}, None),
+        ({}, "file:2000: this read succeeded, but has no field 'value'"),
+        ({"node": "n1"}, "file:2000: this read succeeded, but has no field 'value'"),
+    ],
+)
+def test_only_the_last_line_of_a_third_party_file_has_other_fields(
+    last_fields: dict[str, Any], error: str | None
+) -> None:
+    invocation = {"process": 0, "type": INVOKE, "f": "read", "value": None}
+    completion = {"process": 0, "type": OK, "f": "read"}
+    rows = [invocation, completion | {"value": 1}] * 999 + [invocation, completion | last_fields]
+    text = "\n".join(map(json.dumps, rows))
+    loaded = load_text(text, "jsonl", is_columnar=True)
+    assert describe_loaded(loaded) == describe_loaded(load_text(text, "jsonl", is_columnar=False))
+    if error:
+        assert str(loaded).startswith(error)
+    else:
+        assert isinstance(loaded, History) and loaded.columns is not None
 
 
 @pytest.mark.parametrize("omitted", [(), ("index",), ("index", "time")])
