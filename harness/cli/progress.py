@@ -272,7 +272,8 @@ class RunProgressBar:
         """Redraw the progress bar with the run's operation counts, faults and remaining time."""
         self._progress.update(ops)
         remaining = self._progress.format_time_left(status.now, self._total)
-        text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
+        # A narrow terminal cuts off the end of the line.
+        text = f"{remaining}  {self._progress.counts_text}  faults: {self._progress.faults_text}"
         done = self._progress.estimate_elapsed(status.now, self._total)
         self._display.update(self._task, completed=done, status=text, refresh=True)
 
