@@ -22,14 +22,10 @@ MAX_TIMING_CHANGE = 1.25
 VERDICTS = {0: "FIXED", 1: "NOT FIXED", 125: "CANNOT TELL"}
 
 
-def measure(
-    defect: str, project: Project, rebuilds: int, *, is_short: bool
-) -> tuple[float | None, Counter[str]]:
+def measure(defect: str, project: Project, rebuilds: int) -> tuple[float | None, Counter[str]]:
     """Return the seconds from the end of the test to FIXED, if any, and the rebuilds' verdicts."""
     (case,) = (case for case in SERVER.cases if case.name.startswith(defect))
     project.build(defect)
-    if is_short:
-        project.shorten_plan(case.plan)
     failed = project.run("run", case.plan, "--seed", "1")
     test = load_failed_test(project.directory / "results" / "latest")
     if test is None:
@@ -54,22 +50,21 @@ def measure(
     project.build("plain")
     fixed = project.run("verify", "latest")
     verdict = VERDICTS.get(fixed.exit_code, "ERROR")
-    click.echo(f"  the fix: {verdict} in {fixed.wall_s:.0f} s, with {fixed.cpu_s:.0f} s of CPU")
+    click.echo(f"  the fix: {verdict} in {fixed.wall_s:.0f} s")
     return (repeat_s + fixed.wall_s if verdict == "FIXED" else None), verdicts
 
 
 @click.command(help=__doc__)
 @click.argument("defects", nargs=-1, metavar="[DEFECT]...")
 @click.option("--rebuilds", default=3, help="The number of rebuilds that keep each defect.")
-@click.option("--short", is_flag=True, help="Test with only four of the standard episodes.")
 @click.option("--results-dir", type=Path, default="results/ordinary_fixes", help="A new directory.")
-def main(defects: tuple[str, ...], rebuilds: int, short: bool, results_dir: Path) -> None:
+def main(defects: tuple[str, ...], rebuilds: int, results_dir: Path) -> None:
     """Measure the named defects, or else the usual ten, and print the totals."""
     times = []
     verdicts = Counter[str]()
     for defect in defects or DEFECTS:
         project = Project(results_dir.absolute() / defect)
-        time_s, rebuilt = measure(defect, project, rebuilds, is_short=short)
+        time_s, rebuilt = measure(defect, project, rebuilds)
         times.append(time_s or float("inf"))
         verdicts += rebuilt
     click.echo(f"\nMedian time to FIXED, with the measuring: {statistics.median(times):.0f} s")

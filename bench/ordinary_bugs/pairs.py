@@ -2,7 +2,7 @@
 
 A project searches with a FIRST defect, and accepts its failures. Later nights with that defect
 should be green, and a night with another defect as well should be red. Each night is one `chaos`
-test of a new build, with four of the standard episodes.
+test of a new build.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ import click
 from bench.ordinary_bugs.fixes import MAX_TIMING_CHANGE
 from bench.ordinary_bugs.project import Project
 
-# `cas-register` can show these in the short test. Each is paired with the next two, in a ring.
+# `cas-register` can show these. Each is paired with the next two, in a ring.
 DEFECTS = ("d01", "d07", "d09", "d10", "d18")
 PLAN = "plans/cas-register.yaml"
 COLORS = {0: "green", 1: "red"}
 
 
 def run_night(project: Project, modes: str, night: int, tests: int = 1) -> str:
-    """Search a new build, and return the color of its last test."""
+    """Test new builds, and return the color of the last test."""
     rng = Random(f"{modes} {night}")
-    project.build(modes, MAX_TIMING_CHANGE ** rng.uniform(-1, 1))
     for _ in range(tests):
+        project.build(modes, MAX_TIMING_CHANGE ** rng.uniform(-1, 1))
         options = ("--seed", str(rng.randrange(10**6)), "--max-time", "1ms")
         exit_code = project.run("chaos", PLAN, *options, session=str(night)).exit_code
     return COLORS.get(exit_code, "unknown")
@@ -33,8 +33,6 @@ def run_night(project: Project, modes: str, night: int, tests: int = 1) -> str:
 
 def measure(first: str, project: Project, tests: int, nights: int) -> tuple[list[str], list[str]]:
     """Return the colors of the nights with only `first`, and of those with a second defect."""
-    project.build(first)
-    project.shorten_plan(PLAN)
     run_night(project, first, 0, tests)
     project.run("accept", PLAN, "--reason", first, session="0")
     alone = [run_night(project, first, night) for night in range(1, nights + 1)]
@@ -49,7 +47,7 @@ def measure(first: str, project: Project, tests: int, nights: int) -> tuple[list
 
 @click.command(help=__doc__)
 @click.argument("firsts", nargs=-1, metavar="[FIRST]...", type=click.Choice(DEFECTS))
-@click.option("--tests", default=3, help="The number of tests whose failures are accepted.")
+@click.option("--tests", default=6, help="The number of tests whose failures are accepted.")
 @click.option("--nights", default=4, help="The number of nights with each first defect alone.")
 @click.option("--results-dir", type=Path, default="results/ordinary_pairs", help="A new directory.")
 def main(firsts: tuple[str, ...], tests: int, nights: int, results_dir: Path) -> None:

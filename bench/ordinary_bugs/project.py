@@ -5,20 +5,23 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
-
-import yaml
+from typing import NamedTuple
 
 from bench.ordinary_bugs.running import WEAKLINK
 from bench.ordinary_bugs.servers import Edit, load_server
-from bench.performance.process_tree import ProcessTreeUsage, measure_command
-from weaklink.harness.build.build import load_built_plan
-from weaklink.harness.run.series import list_episode_names
 
 SERVER = load_server("gostore")
 TIMEOUT_S = 2400  # Longer than the default of `weaklink verify`.
-SHORT_EPISODES = ("one-client", "no-faults", "isolate", "power-failure")
 _TIMERS_MS = {"heartbeatInterval   =": 100, "electionTimeout     =": 400}
+
+
+class CommandResult(NamedTuple):
+    """How a command ended, and after how long."""
+
+    exit_code: int
+    wall_s: float
 
 
 class Project:
@@ -43,19 +46,18 @@ class Project:
             (self.directory / name).write_text(source)
         subprocess.run(SERVER.build, cwd=self.directory, check=True)
 
-    def shorten_plan(self, name: str) -> None:
-        """Exclude all standard episodes but SHORT_EPISODES from a plan. Build the server first."""
-        path = self.directory / name
-        episodes = list_episode_names(load_built_plan(path, []).plan)
-        excluded = {each: "It takes too long." for each in episodes if each not in SHORT_EPISODES}
-        path.write_text(path.read_text() + yaml.safe_dump({"excluded_episodes": excluded}))
-
-    def run(self, *arguments: str, session: str = "") -> ProcessTreeUsage:
+    def run(self, *arguments: str, session: str = "") -> CommandResult:
         """Run a command of Weaklink. Searches with the same `session` are one night."""
         environment = {**os.environ, "WEAKLINK_SESSION": session} if session else None
-        usage = measure_command(
-            [WEAKLINK, *arguments], cwd=self.directory, env=environment, timeout_s=TIMEOUT_S
-        )
+        start_s = time.monotonic()
         with (self.directory / "log.txt").open("a") as log:
-            log.write(f"$ weaklink {' '.join(arguments)}\n{usage.output}\n")
-        return usage
+            print(f"\n$ weaklink {' '.join(arguments)}", file=log, flush=True)
+            exit_code = subprocess.call(
+                [WEAKLINK, *arguments],
+                cwd=self.directory,
+                env=environment,
+                stdout=log,
+                stderr=log,
+                timeout=TIMEOUT_S,
+            )
+        return CommandResult(exit_code, time.monotonic() - start_s)
