@@ -263,6 +263,7 @@ def list_missing_failovers(plan: Plan, visits: Sequence[RecordedEpisode]) -> lis
             visit.label,
             check="coverage",
             remedy=FAILOVER_REMEDY,
+            visit_number=visit.header.number,
         )
         for visit in visits
         if visit.outcome and visit.outcome.failover is FailoverOutcome.UNSERVED

@@ -92,6 +92,11 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
+def format_shrink_command(run_dir: Path) -> str:
+    """Return the shell command that shrinks the plan of a saved run."""
+    return shlex.join([executable_name(), "shrink", str(run_dir)])
+
+
 def format_verify_command(run_dir: Path) -> str:
     """Return the shell command that decides whether the failure of a saved run is fixed."""
     return shlex.join([executable_name(), "verify", str(run_dir)])

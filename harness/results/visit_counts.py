@@ -16,11 +16,14 @@ from weaklink.harness.results.episode_table import EpisodeFinding
 from weaklink.harness.results.run_counts import Counts, RunCount, add_counts
 from weaklink.harness.results.run_directory import read_file_format, safe_read_json, write_json
 from weaklink.harness.results.run_result import RunResult
+from weaklink.nemesis.recorded.episodes import FailoverOutcome
 
 VISIT_COUNTS_FILE = "visit-counts.json"  # In the directory of a run that has a finding.
 # The time for the checks after a visit's faults, if they pass. A failed visit may wait much longer
 # for a recovery or a missing write, which says nothing about a build that passes.
 _TIME_AFTER_HEALING = SECOND
+# The same for the faults, if the other nodes take over. Without a failover, they last 30 s or more.
+_TIME_WITH_FAILOVER = 3 * SECOND
 
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
 
@@ -52,6 +55,8 @@ class VisitTimes(Struct, frozen=True):
         waited = 0
         if last.outcome and result.exit_code:
             waited = max(0, last.end - last.outcome.healed_at - _TIME_AFTER_HEALING)
+            if last.outcome.failover is FailoverOutcome.UNSERVED:
+                waited += max(0, last.outcome.healed_at - last.start - _TIME_WITH_FAILOVER)
         clock_s = max(0, total - waited) / SECOND
         setup_s = max(0, result.duration_s - total / SECOND)
         return cls(last.header.number, 1, clock_s, min(clock_s, result.duration_s), setup_s)

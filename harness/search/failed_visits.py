@@ -44,9 +44,9 @@ from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.series import LATER_TIME_LIMIT, plan_failing_episode
 from weaklink.nemesis.episodes.visits import list_visits
 
-# Each failure costs a fresh cluster. After 3 of 3, a fix needs 99 passing visits, after 5 of 5 it
-# needs 54, and further failures save fewer visits than they cost.
-WANTED_FAILURES = 5
+# Each failure costs a fresh cluster. After 5 of 5, a fix needs 54 passing visits on 8 clusters, and
+# after 8 of 8 it needs 39 on 5. Further failures save less than they cost.
+WANTED_FAILURES = 8
 # For how long a cluster repeats the visit. A cluster without the finding is followed by a longer
 # one, because some bugs need an older cluster. The first is brief, because some workloads show a
 # failure only in their final reads. A finding that all of these miss in a row is too rare.
@@ -123,7 +123,7 @@ class FailedTest(Struct, frozen=True):
 
     Attributes:
         visits: Those of the findings that are to be verified.
-        known: All findings of the test, also those that are accepted or only unknown.
+        known: All findings of the test, also those that are accepted.
         run_dirs: Its runs that still exist, in order.
         episodes: The episodes that it has begun.
         duration_s: How long it took.
@@ -137,6 +137,12 @@ class FailedTest(Struct, frozen=True):
     duration_s: float
     build: ProgramBuild
 
+    @property
+    def has_violation(self) -> bool:
+        """Whether a finding is a violation. A missing failover only makes a test unknown."""
+        findings = (each for visit in self.visits for each in visit.findings.values())
+        return any(finding.verdict is Verdict.INVALID for finding in findings)
+
     def list_failure_counts(self) -> list[int]:
         """Return how often each finding has recurred."""
         return [visit.count_failed(number) for visit in self.visits for number in visit.findings]
@@ -149,7 +155,7 @@ def load_failed_test(run_dir: Path) -> FailedTest | None:
     names.
 
     Returns:
-        None if the run has no violation, or is not one that ends with a failed visit.
+        None if the run has no finding, or is not one that ends with a failed visit.
 
     Raises:
         UserError: If a file of the test cannot be read.
@@ -162,28 +168,28 @@ def load_failed_test(run_dir: Path) -> FailedTest | None:
     table = load_table(main_dir)
     main = load_run_result(main_dir)
 
-    violations = {}
-    for number, finding in enumerate(table.findings, 1):
-        is_own = main_dir == run_dir or finding.run == run_dir.resolve().name
-        if finding.verdict is Verdict.INVALID and is_own:
-            violations[number] = finding
-    if not violations:  # The run only repeats the findings of earlier ones.
-        violations = {
+    numbered = dict(enumerate(table.findings, 1))
+    findings = {
+        number: finding
+        for number, finding in numbered.items()
+        if main_dir == run_dir or finding.run == run_dir.resolve().name
+    }
+    if not findings:  # The run only repeats the findings of earlier ones.
+        findings = {
             number: finding
-            for number, finding in enumerate(table.findings, 1)
-            if finding.verdict is Verdict.INVALID
-            and any(map(finding.is_repeated_by, own_table.findings))
+            for number, finding in numbered.items()
+            if any(map(finding.is_repeated_by, own_table.findings))
         }
-    if not violations or not all(finding.run for finding in violations.values()):
+    if not findings or not all(finding.run for finding in findings.values()):
         return None
     unaccepted = {
         number: finding
-        for number, finding in violations.items()
+        for number, finding in findings.items()
         if not _is_accepted(runs_dir / finding.run, finding)
     }
     run_dirs = [runs_dir / Path(name).name for name in table.runs if table.has_other_runs]
     return FailedTest(
-        _group_by_visit(runs_dir, unaccepted or violations),
+        _group_by_visit(runs_dir, unaccepted or findings),
         table.findings,
         [path for path in run_dirs if (path / PLAN_FILE).is_file()] or [main_dir],
         [row.name for row in table.rows],

@@ -140,6 +140,11 @@ class SavedFailure(Struct, frozen=True):
     scope: AcceptanceScope | None
     duration_s: float
 
+    @property
+    def is_shrunk(self) -> bool:
+        """Whether `plan_file` is a shrunk plan that has failed more than once."""
+        return self.plan_file.name == SHRUNK_PLAN_FILE and self.rate.failed > 1
+
 
 class VerifyProgress(SearchEvent, frozen=True):
     """The evidence for a fix so far.
@@ -179,18 +184,22 @@ class VerifyResult(Struct, frozen=True):
     deciding_run: tuple[Plan, RunResult] | None = None
 
 
-def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
-    """Read what is known about the failure of a run. This executes nothing that its plan names.
-
-    Raises:
-        UserError: If the run cannot be read or has no violation, or an override is invalid.
-    """
+def require_system_options(overrides: PlanOverrides) -> None:
+    """Raise UserError if the overrides change more of a plan than its system."""
     for option in overrides.set_options:
         if not option.startswith("system."):
             raise UserError(
                 f"--set {option}: only options of the system can change, as in "
                 "system.version=3.5.9. Another plan would not show that the failure is fixed"
             )
+
+
+def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
+    """Read what is known about the failure of a run. This executes nothing that its plan names.
+
+    Raises:
+        UserError: If the run cannot be read or has no violation, or an override is invalid.
+    """
     run_dir = _find_original_run(run_dir)
     require_readable_format(run_dir)
     plan = read_plan(run_dir / PLAN_FILE, overrides.to_list(), environ=UnexpandedEnviron())

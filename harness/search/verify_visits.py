@@ -21,6 +21,7 @@ from weaklink.harness.check.episode_verdicts import has_drawn_episodes
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import ComponentSpec, Plan, ShortWaits
 from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeRow
+from weaklink.harness.results.fix_tracker import track_across_builds
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_directory import PLAN_FILE
@@ -40,13 +41,7 @@ from weaklink.harness.search.case_source import (
     RunBatch,
 )
 from weaklink.harness.search.events import Search, SearchEvent
-from weaklink.harness.search.failed_visits import (
-    WANTED_FAILURES,
-    FailedTest,
-    FailedVisit,
-    VisitPlan,
-    shows_finding,
-)
+from weaklink.harness.search.failed_visits import FailedTest, FailedVisit, VisitPlan, shows_finding
 from weaklink.harness.search.verify import (
     MAX_EXCESS_INCONCLUSIVE,
     FixVerdict,
@@ -127,10 +122,10 @@ class VisitsResult(Struct, frozen=True):
 
 def prefers_visits(test: FailedTest, failure: SavedFailure) -> bool:
     """Return whether the visits are measured, and no worse than a plan that `shrink` measured."""
-    counts = test.list_failure_counts()
     if failure.rate.failed == 1:
-        return any(counts)
-    return min(counts) >= min(failure.rate.failed, WANTED_FAILURES)
+        return any(test.list_failure_counts())
+    runs = track_across_builds(failure.rate.failed, failure.rate.runs).estimate_passes_needed()
+    return all(0 < check.needed_visits <= (runs or 0) for check in list_checks(test))
 
 
 def list_checks(test: FailedTest) -> list[FindingCheck]:
@@ -154,6 +149,18 @@ def estimate_time_s(test: FailedTest, checks: Sequence[FindingCheck], jobs: int 
         for visit in test.visits
     )
     return visits_s / jobs + test.duration_s
+
+
+def omit_slow_findings(
+    test: FailedTest, checks: Sequence[FindingCheck], max_time_s: float, jobs: int = 1
+) -> None:
+    """Keep as many of the `checks` open as can be verified in the time."""
+    kept: list[FindingCheck] = []
+    for check in sorted(checks, key=FindingCheck.estimate_s):
+        if estimate_time_s(test, [*kept, check], jobs) > max_time_s:
+            check.verdict = FixVerdict.TOO_LONG
+        else:
+            kept.append(check)
 
 
 def verify_visits(
@@ -266,20 +273,11 @@ class _VisitSource(CaseSource[VisitsResult]):
                         check.verdict = FixVerdict.STILL_FAILING
         self.plans = [self._test_plan]
         self._jobs = max(1, options.executor.parallelism(self.plans))
-        self._omit_slow_findings(options.max_time / SECOND)
+        omit_slow_findings(test, self._open_checks, options.max_time / SECOND, self._jobs)
         self._seeds = count(self.overrides.seed or 0)
         self._deciding_runs: list[tuple[Plan, RunResult]] = []
         self._saved_signatures: set[str] = set()
         self._build = ProgramBuild()
-
-    def _omit_slow_findings(self, max_time_s: float) -> None:
-        """Keep as many findings open as can be verified in the time."""
-        kept: list[FindingCheck] = []
-        for check in sorted(self._open_checks, key=FindingCheck.estimate_s):
-            if estimate_time_s(self._test, [*kept, check], self._jobs) > max_time_s:
-                check.verdict = FixVerdict.TOO_LONG
-            else:
-                kept.append(check)
 
     @property
     def _open_checks(self) -> list[FindingCheck]:

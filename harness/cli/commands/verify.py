@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 import sys
 from pathlib import Path
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import (
     EXIT_CANNOT_TELL,
@@ -15,6 +15,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
 )
 from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.verify_findings import (
     VisitsPrinter,
@@ -28,12 +29,12 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.report.text.estimates import format_confidence, format_estimate
 from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.results.program_build import ProgramBuild
-from weaklink.harness.results.repro_command import executable_name
-from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
+from weaklink.harness.results.repro_command import format_shrink_command
 from weaklink.harness.run.build_identity import has_unchanged_programs
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import CampaignProgress, SearchEvent, run_search
 from weaklink.harness.search.failed_visits import WANTED_FAILURES, FailedTest, load_failed_test
+from weaklink.harness.search.failures import find_run_scope
 from weaklink.harness.search.verify import (
     FixVerdict,
     SavedFailure,
@@ -41,6 +42,7 @@ from weaklink.harness.search.verify import (
     VerifyProgress,
     VerifyResult,
     load_saved_failure,
+    require_system_options,
     run_build_command,
     verify_search,
 )
@@ -77,39 +79,52 @@ def run_verify(name: str, build_command: str | None, options: CampaignOptions) -
             build that cannot be tested is skipped.
     """
     run_dir = find_run_directory(name, options.overrides.results_dir)
-    failure = load_saved_failure(run_dir, options.overrides)
+    require_system_options(options.overrides)
     test = load_failed_test(run_dir)
-    if not (test and any(test.list_failure_counts())):  # It may be a rerun, or a shrunk run.
-        test = load_failed_test(failure.run_dir)
-    title = str(failure.signature)
+    failure = None  # Only its visit can show a missing failover again.
+    if test is None or test.has_violation:
+        failure = load_saved_failure(run_dir, options.overrides)
+        if not (test and any(test.list_failure_counts())):  # It may be a rerun, or a shrunk run.
+            test = load_failed_test(failure.run_dir)
+    title = str(failure.signature) if failure else NO_FAILOVER.name
     if build_command and (status := run_build_command(build_command)):
         reason = f"the build command exited with {status}"
         return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
     try:
-        if test:
-            recurred = _complete_counts(test, failure, options)
-            if recurred or prefers_visits(test, failure):
-                return _verify_findings(test, failure, options, recurred)
-        return _verify_plan(failure, options)
+        return _verify_quickest(test, failure, options)
     except UnusableBuildError as error:
         echo(str(error), err=True)
         reason = "the plan cannot be loaded with this build"
         return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
 
 
-def _complete_counts(test: FailedTest, failure: SavedFailure, options: CampaignOptions) -> set[int]:
+def _verify_quickest(
+    test: FailedTest | None, failure: SavedFailure | None, options: CampaignOptions
+) -> int:
+    """Repeat the visits of a test or the plan of its failure, whichever needs fewer trials."""
+    if test is None:
+        assert failure is not None
+        return _print_plan_result(failure, _verify_plan(failure, options), options)
+    recurred = set() if failure and failure.is_shrunk else _complete_counts(test, options)
+    if failure and not (recurred or prefers_visits(test, failure)):
+        result = _verify_plan(failure, options)
+        if result.verdict is not FixVerdict.TOO_LONG or failure.is_shrunk:
+            return _print_plan_result(failure, result, options)
+    return _verify_findings(test, options, recurred)
+
+
+def _complete_counts(test: FailedTest, options: CampaignOptions) -> set[int]:
     """Repeat the visits that lack failures, if the build that failed is still there.
 
     Returns:
         The numbers of the findings that have now recurred.
     """
-    is_shrunk = failure.plan_file.name == SHRUNK_PLAN_FILE and failure.rate.failed > 1
-    if is_shrunk or options.overrides.set_options or not has_unchanged_programs(test.build):
+    if options.overrides.set_options or not has_unchanged_programs(test.build):
         return set()
     before = {check.number: check.visit.count_failed(check.number) for check in list_checks(test)}
     if min(before.values()) >= WANTED_FAILURES:
         return set()
-    echo_progress("The programs are those that failed, so their failed visits are measured first")
+    echo_progress("The program has not changed, so this first measures how often it fails")
     repeat_with_progress(test, may_be_fixed=True)
     return {
         check.number
@@ -118,11 +133,10 @@ def _complete_counts(test: FailedTest, failure: SavedFailure, options: CampaignO
     }
 
 
-def _verify_findings(
-    test: FailedTest, failure: SavedFailure, options: CampaignOptions, recurred: set[int]
-) -> int:
+def _verify_findings(test: FailedTest, options: CampaignOptions, recurred: set[int]) -> int:
     """Print a verdict for each finding of a test, and return the exit code of them all."""
-    search = verify_visits(test, options, failure.scope, recurred)
+    scope = next(filter(None, map(find_run_scope, test.run_dirs)), None)
+    search = verify_visits(test, options, scope, recurred)
     result: VisitsResult = run_search(search, VisitsPrinter().print_event)
     for plan, outcome in result.deciding_runs:
         summary.print_run_summary(outcome, plan, more_follows=True)
@@ -130,20 +144,24 @@ def _verify_findings(
     for check in result.checks:
         fields = _explain_check(test, check, options)
         if check is result.checks[-1]:
-            fields["Build"] = _describe_build(result.build, failure)
+            fields["Build"] = _describe_build(result.build, test.build)
         title = f"{check.number}. {check.finding.symptom.name} in {check.visit.label}"
         exit_codes.append(_print_verdict(title, _get_exit_code(check.verdict), fields))
     return min(exit_codes, key=_PRECEDENCE.index)
 
 
-def _verify_plan(failure: SavedFailure, options: CampaignOptions) -> int:
-    search = verify_search(failure, options)
-    result: VerifyResult = run_search(search, _ProgressPrinter(failure).print_event)
+def _verify_plan(failure: SavedFailure, options: CampaignOptions) -> VerifyResult:
+    return run_search(verify_search(failure, options), _ProgressPrinter(failure).print_event)
+
+
+def _print_plan_result(
+    failure: SavedFailure, result: VerifyResult, options: CampaignOptions
+) -> int:
     if result.deciding_run:
         plan, outcome = result.deciding_run
         summary.print_run_summary(outcome, plan, more_follows=True)
     fields = _explain_result(failure, result, options)
-    fields["Build"] = _describe_build(result.build, failure)
+    fields["Build"] = _describe_build(result.build, failure.build)
     return _print_verdict(str(failure.signature), _get_exit_code(result.verdict), fields)
 
 
@@ -151,8 +169,8 @@ def _get_exit_code(verdict: FixVerdict | None) -> int:
     return _EXIT_CODES.get(verdict, EXIT_CANNOT_TELL)
 
 
-def _describe_build(build: ProgramBuild, failure: SavedFailure) -> str:
-    if build.has_same_programs(failure.build):
+def _describe_build(build: ProgramBuild, failed_build: ProgramBuild) -> str:
+    if build.has_same_programs(failed_build):
         return f"{build} (the programs of the run that failed)"
     return str(build)
 
@@ -185,15 +203,18 @@ class _ProgressPrinter:
 
 
 def _describe_goal(failure: SavedFailure, progress: VerifyProgress) -> str:
-    text = f"failed in {failure.rate}, so a fix needs {pluralize(progress.needed, 'passing run')}"
+    runs = pluralize(progress.needed, "passing run")
+    text = f"failed in {failure.rate}, so a fix needs {runs}"
+    if failure.rate.failed == 1:
+        text = f"has failed only once, so the bug may be rare, and a fix needs {runs}"
     if progress.time_left_s:
         text += f", which take {format_estimate(progress.time_left_s)}"
     return text
 
 
 def _advise_measuring(run_dir: Path) -> str:
-    command = shlex.join([executable_name(), "shrink", str(run_dir)])
-    return f"run `{command}` with the build that failed, to find a plan that fails more often"
+    command = format_shrink_command(run_dir)
+    return f"run `{command}` without the fix, to find a plan that fails more often"
 
 
 def _describe_progress(progress: VerifyProgress) -> str:
@@ -238,10 +259,15 @@ def _explain_check(
             return {"Reason": f"it occurred again, after at least {visits}"}
         case FixVerdict.STILL_FAILING:
             return {"Reason": "it occurred again"}
+        case FixVerdict.NOT_MEASURED if check.visit.counts.row.decided:
+            reason = f"before the fix it recurred in {rate}, so passes would prove nothing"
+            if check.finding.verdict is not Verdict.INVALID:  # Only a violation can be shrunk.
+                return {"Reason": reason}
+            return {"Reason": reason, "Next": _advise_measuring(check.visit.run_dir)}
         case FixVerdict.NOT_MEASURED:
             return {
-                "Reason": "it did not recur even before the fix, so passes would prove nothing",
-                "Next": _advise_measuring(check.visit.run_dir),
+                "Reason": "how often it fails was not measured before the fix",
+                "Next": "undo the fix, run this command once, and then redo the fix",
             }
         case FixVerdict.TOO_LONG:
             goal = (

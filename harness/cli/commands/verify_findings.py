@@ -7,14 +7,16 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.cli.definitions.searching import DEFAULT_VERIFY_MINUTES
 from weaklink.harness.cli.layout import format_fields, print_indented
 from weaklink.harness.cli.progress import LineTimer, show_activity
 from weaklink.harness.cli.terminal import echo_progress
 from weaklink.harness.report.text.estimates import format_confidence, format_estimate
-from weaklink.harness.results.repro_command import format_verify_command
+from weaklink.harness.results.repro_command import format_shrink_command, format_verify_command
 from weaklink.harness.search.events import CampaignProgress, SearchEvent
 from weaklink.harness.search.failed_visits import (
     FailedTest,
@@ -23,11 +25,13 @@ from weaklink.harness.search.failed_visits import (
     load_failed_test,
     repeat_failed_visits,
 )
+from weaklink.harness.search.verify import FixVerdict
 from weaklink.harness.search.verify_visits import (
     FindingCheck,
     VisitsProgress,
     estimate_time_s,
     list_checks,
+    omit_slow_findings,
 )
 
 
@@ -73,10 +77,28 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
 def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     checks = list_checks(test)
     rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
-    advice = "the bug is rare, so run `shrink` before you fix it"
-    if measured := [check for check in checks if check.verdict is None]:
-        advice = f"after the fix; takes {format_estimate(estimate_time_s(test, measured))}"
-    return {"Recurred": ", ".join(rates), "Verify": f"{format_verify_command(run_dir)}  # {advice}"}
+    fields = {"Recurred": ", ".join(rates)}
+    omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
+    if quick := _list_open(checks):
+        estimate = format_estimate(estimate_time_s(test, quick))
+        fields["Verify"] = f"{format_verify_command(run_dir)}  # after the fix; takes {estimate}"
+    for check in checks:
+        if check.verdict:
+            fields[f"Finding {check.number}"] = _describe_obstacle(test, check)
+    return fields
+
+
+def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
+    """Say why `verify` will not decide on a finding, and what the user can do before the fix."""
+    if check.verdict is FixVerdict.TOO_LONG:
+        estimate = format_estimate(estimate_time_s(test, [check]))
+        return f"`verify` needs a longer --max-time for it, because it alone takes {estimate}"
+    if not check.visit.counts.row.decided:
+        return "not measured; run `verify` once before the fix"
+    if check.finding.verdict is not Verdict.INVALID:
+        return "too rare for `verify`"
+    command = format_shrink_command(check.visit.run_dir)
+    return f"too rare for `verify`, unless you run `{command}` before the fix"
 
 
 def describe_rate(check: FindingCheck) -> str:
@@ -110,12 +132,12 @@ class VisitsPrinter:
                 echo_progress(_describe_progress(self._progress), err=True)
 
 
-def _list_open(progress: VisitsProgress) -> Sequence[FindingCheck]:
-    return [check for check in progress.checks if check.verdict is None]
+def _list_open(checks: Sequence[FindingCheck]) -> list[FindingCheck]:
+    return [check for check in checks if check.verdict is None]
 
 
 def _print_goal(progress: VisitsProgress) -> None:
-    for check in _list_open(progress):
+    for check in _list_open(progress.checks):
         goal = (
             f"Finding {check.number} ({check.finding.symptom.name}) recurred in "
             f"{describe_rate(check)} of {check.visit.label}, so a fix needs "
@@ -130,7 +152,7 @@ def _describe_progress(progress: VisitsProgress) -> str:
     parts = [
         f"finding {check.number}: passed {check.passed_visits:,} of {check.needed_visits:,} "
         f"visits, on {check.passed_clusters} of {check.needed_clusters} clusters"
-        for check in _list_open(progress)
+        for check in _list_open(progress.checks)
         if any(check.missing)
     ]
     if not parts:

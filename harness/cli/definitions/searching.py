@@ -29,6 +29,8 @@ from weaklink.harness.cli.definitions.shared import (
 from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.reported_command import ReportedCommand
 
+DEFAULT_VERIFY_MINUTES = 30
+
 fail_fast_option = click.option(
     "--fail-fast", is_flag=True, help="Stop after the first failure, without shrinking it."
 )
@@ -263,7 +265,7 @@ def shrink(run: str, max_time: str | None, results_dir: Path) -> int:
 )
 @click.option(
     "--max-time",
-    default="30m",
+    default=f"{DEFAULT_VERIFY_MINUTES}m",
     metavar="DURATION",
     help="The time after which no run starts. What would take longer is not begun.",
 )

@@ -9,10 +9,17 @@ from typing import Any
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult
 from weaklink.checker.proof.findings import Finding
-from weaklink.harness.base.exit_codes import EXIT_CANNOT_TELL, EXIT_FAILED, EXIT_OK, EXIT_USAGE
+from weaklink.harness.base.exit_codes import (
+    EXIT_CANNOT_TELL,
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+    EXIT_USAGE,
+)
 from weaklink.harness.build.episode_stage import EpisodeStage
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.cli.main import main
@@ -20,12 +27,14 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.visit_counts import VISIT_COUNTS_FILE
 from weaklink.harness.search.failed_visits import WANTED_FAILURES, load_failed_test
+from weaklink.nemesis.recorded.episodes import FailoverOutcome
 
 EPISODES = ("first", "second", "third")
-NEEDED_VISITS = 54  # After five failures in five visits.
-NEEDED_CLUSTERS = 8
+NEEDED_VISITS = 39  # After eight failures in eight visits.
+NEEDED_CLUSTERS = 5
 # Findings about answers, and one about the replicas.
 STALE, DUPLICATE, DIVERGED = "element-stale", "element-duplicated", "replicas-diverged"
+NO_FAILOVER = "no-failover"  # It is no violation, and so has no code.
 LATEST = Path("results/latest")
 
 # Returns the code that a visit shows, given its episode and its number on the cluster, or "".
@@ -61,6 +70,9 @@ class Project:
             outcome = yield from run_visit(stage, visit)
             self.clusters[-1].append(visit.name)
             self._code = self._bug(visit.name, len(self.clusters[-1]))
+            if self._code == NO_FAILOVER:
+                self._code = ""
+                return replace(outcome, failover=FailoverOutcome.UNSERVED)
             if self._code:
                 stage.report_crash()
             return outcome
@@ -149,6 +161,19 @@ def test_fix_is_verified_straight_after_the_failed_test(project: Project) -> Non
     assert NEEDED_CLUSTERS <= len(repetitions) < 2 * NEEDED_CLUSTERS
 
 
+def test_missing_failover_is_verified_like_a_violation(project: Project) -> None:
+    project.edit(in_episodes(second=NO_FAILOVER))
+    assert main(["run", "a.yaml", "--set", "thresholds.min_ok_ops_during_faults=1"]) == EXIT_UNKNOWN
+    assert count_failures() == [WANTED_FAILURES]
+    project.edit(in_episodes(second=NO_FAILOVER))
+    assert project.verify() == EXIT_FAILED
+    project.edit(in_episodes(third=NO_FAILOVER))
+    assert project.verify() == EXIT_FAILED
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_OK
+    assert sum(map(len, project.clusters)) >= NEEDED_VISITS
+
+
 def test_episodes_that_the_machine_lacked_do_not_prevent_a_verdict(project: Project) -> None:
     lacking = {"second": "It lacks a preparation.", "fourth": "There is no FUSE."}
     project.fail(in_episodes(second=STALE), "--set", f"unavailable_episodes={json.dumps(lacking)}")
@@ -223,6 +248,7 @@ def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: P
 
     project.fail(bug)
     assert count_failures() == [WANTED_FAILURES, 0]
+    assert "too rare for `verify`" in project.output
     project.edit(in_episodes())
     assert project.verify() == EXIT_CANNOT_TELL
     assert project.list_verdicts() == ["FIXED", "CANNOT TELL"]
@@ -232,7 +258,7 @@ def test_what_cannot_finish_does_not_start(project: Project) -> None:
     project.fail(in_episodes(second=STALE))
     path = LATEST / VISIT_COUNTS_FILE
     saved = json.loads(path.read_text())
-    saved["visits"][0]["times"] |= {"visits_s": 5 * 3600, "setup_s": 0}
+    saved["visits"][0]["times"] |= {"visits_s": 12 * 3600, "setup_s": 0}
     path.write_text(json.dumps(saved))
     project.edit(in_episodes())
     assert project.verify() == EXIT_CANNOT_TELL
@@ -247,6 +273,16 @@ def test_verify_measures_what_a_hurried_test_has_left_out(project: Project) -> N
     project.edit(in_episodes())
     assert project.verify() == EXIT_OK
     assert project.clusters[-1] == ["first", "second"]
+
+
+def test_fix_before_any_measurement_is_told_how_to_get_one(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project.fail(in_episodes(second=STALE), "--fail-fast")
+    project.edit(in_episodes())
+    monkeypatch.setattr("weaklink.harness.search.verify._VerifySource._is_too_long", lambda _: True)
+    assert project.verify() == EXIT_CANNOT_TELL
+    assert "undo the fix" in project.output and "3,996" not in project.output
 
 
 def test_build_that_changes_meanwhile_is_not_counted(project: Project) -> None:

@@ -8,15 +8,27 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.results.visit_counts import VisitTimes
+from weaklink.nemesis.recorded.episodes import FailoverOutcome
 
 
-@pytest.mark.parametrize(("exit_code", "visit_s"), [(EXIT_OK, 20), (EXIT_FAILED, 4)])
-def test_wait_of_a_failed_visit_is_no_part_of_its_pace(exit_code: int, visit_s: int) -> None:
+@pytest.mark.parametrize(
+    ("exit_code", "failover", "healed_s", "visit_s"),
+    [
+        (EXIT_OK, FailoverOutcome.SERVED, 3, 20),
+        (EXIT_FAILED, FailoverOutcome.SERVED, 3, 4),
+        (EXIT_FAILED, FailoverOutcome.SERVED, 19, 20),
+        (EXIT_UNKNOWN, FailoverOutcome.UNSERVED, 19, 4),
+    ],
+)
+def test_wait_of_a_failed_visit_is_no_part_of_its_pace(
+    exit_code: int, failover: FailoverOutcome, healed_s: int, visit_s: int
+) -> None:
     visit = SimpleNamespace(
         header=SimpleNamespace(number=1),
-        outcome=SimpleNamespace(healed_at=3 * SECOND),
+        outcome=SimpleNamespace(healed_at=healed_s * SECOND, failover=failover),
+        start=0,
         end=20 * SECOND,
     )
     result: Any = SimpleNamespace(
