@@ -310,6 +310,7 @@ def accept(
     plan: str,
     reason: str | None,
     signature: tuple[str, ...],
+    all_episodes: bool,
     max_time: str,
     jobs: int | None,
     results_dir: Path,
@@ -323,7 +324,7 @@ def accept(
     selection = FindingSelection(request, outcome, signature)
     options = parse_options(max_time, jobs, results_dir)
     update = update_accepted_file(plan, results_dir, reason, selection)
-    finish_update(update, plan, signature, options)
+    finish_update(update, plan, signature, options, all_episodes=all_episodes)
     return 0
 
 

@@ -7,6 +7,7 @@ test of a new build.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
@@ -31,10 +32,12 @@ def run_night(project: Project, modes: str, night: int, tests: int = 1) -> str:
     return COLORS.get(exit_code, "unknown")
 
 
-def measure(first: str, project: Project, tests: int, nights: int) -> tuple[list[str], list[str]]:
+def measure(
+    first: str, project: Project, tests: int, nights: int, accept_options: Sequence[str] = ()
+) -> tuple[list[str], list[str]]:
     """Return the colors of the nights with only `first`, and of those with a second defect."""
     run_night(project, first, 0, tests)
-    project.run("accept", PLAN, "--reason", first, session="0")
+    project.run("accept", PLAN, "--reason", first, *accept_options, session="0")
     alone = [run_night(project, first, night) for night in range(1, nights + 1)]
     click.echo(f"{first} alone: {', '.join(alone)}")
     paired = []
@@ -49,13 +52,18 @@ def measure(first: str, project: Project, tests: int, nights: int) -> tuple[list
 @click.argument("firsts", nargs=-1, metavar="[FIRST]...", type=click.Choice(DEFECTS))
 @click.option("--tests", default=6, help="The number of tests whose failures are accepted.")
 @click.option("--nights", default=4, help="The number of nights with each first defect alone.")
+@click.option("--all-episodes", is_flag=True, help="Pass this option to `weaklink accept`.")
 @click.option("--results-dir", type=Path, default="results/ordinary_pairs", help="A new directory.")
-def main(firsts: tuple[str, ...], tests: int, nights: int, results_dir: Path) -> None:
+def main(
+    firsts: tuple[str, ...], tests: int, nights: int, all_episodes: bool, results_dir: Path
+) -> None:
     """Measure the named first defects, or else all, and print the totals."""
+    accept_options = ["--all-episodes"] if all_episodes else []
     all_alone = []
     all_paired = []
     for first in firsts or DEFECTS:
-        alone, paired = measure(first, Project(results_dir.absolute() / first), tests, nights)
+        project = Project(results_dir.absolute() / first)
+        alone, paired = measure(first, project, tests, nights, accept_options)
         all_alone += alone
         all_paired += paired
     click.echo(f"\nGreen with the first alone: {all_alone.count('green')} of {len(all_alone)}")

@@ -61,7 +61,8 @@ class Occurrences(Options):
 
     Attributes:
         configuration: The plan, its driver and the options on the command line.
-        episode: The plan's episode, if the failure belongs to one.
+        episode: The plan's episode, if the failure belongs to one. A line with EVERY_EPISODE
+            accepts it in those that have no line.
         runs: The number of runs with a verdict.
         failed: The number of those with the failure.
         faults: The number of failed runs for each value of `Circumstances.faults`. A run with
@@ -128,8 +129,29 @@ def list_episodes(found: Sequence[Circumstances]) -> set[str]:
 
 def list_covered_episodes(accepted: Sequence[Occurrences]) -> frozenset[str] | None:
     """Return the episodes in which an accepted failure was seen, or None if it may be in any."""
-    episodes = frozenset(line.episode for line in accepted if line.failed)
-    return episodes if episodes and EVERY_EPISODE not in episodes else None
+    if any(line.episode == EVERY_EPISODE for line in accepted):
+        return None
+    return frozenset(line.episode for line in accepted if line.failed) or None
+
+
+def cover_all_episodes(accepted: Sequence[Occurrences]) -> tuple[Occurrences, ...]:
+    """Return `accepted` with a line that stands for all other episodes of each plan."""
+    lines = {(line.configuration, line.episode): line for line in accepted}
+    for line in sorted(accepted, key=lambda line: line.runs, reverse=True):
+        if line.episode and line.failed:
+            rest = replace(line, episode=EVERY_EPISODE, failed=0, faults={}, nodes={}, proofs={})
+            lines.setdefault((line.configuration, EVERY_EPISODE), rest)
+    return tuple(lines.values())
+
+
+def may_spread(accepted: Sequence[Occurrences]) -> bool:
+    """Return whether a failure will probably occur in an episode that its acceptance lacks.
+
+    If one of its episodes has shown it only once, others have probably missed it by chance.
+    """
+    lines = [line for line in accepted if line.episode and line.failed]
+    is_scattered = len(lines) > 1 and any(line.failed == 1 for line in lines)
+    return is_scattered and list_covered_episodes(accepted) is not None
 
 
 def is_listed(found: Sequence[Circumstances], accepted: Sequence[Occurrences]) -> bool:
@@ -160,7 +182,7 @@ def describe_change(
     for now in current:
         if not now.failed:  # That may be a fix, which `FixTracker` decides.
             continue
-        if before := next((line for line in accepted if line.is_comparable(now)), None):
+        if before := _find_comparable(accepted, now):
             frequencies += _list_frequencies(before, now)
             changes = [_describe_replacement(kind, before, now) for kind in _KINDS]
         else:  # Another plan has other faults and another rate, so only the nodes compare.
@@ -170,6 +192,16 @@ def describe_change(
         if any(changes):
             return next(filter(None, changes))
     return "" if has_same_programs else _describe_other_frequency(frequencies)
+
+
+def _find_comparable(accepted: Sequence[Occurrences], now: Occurrences) -> Occurrences | None:
+    """Return the counts of the same episode, or else those of the episodes without the failure."""
+    rest = [
+        replace(line, episode=now.episode)
+        for line in accepted
+        if now.episode and line.episode == EVERY_EPISODE and not line.failed
+    ]
+    return next((line for line in (*accepted, *rest) if line.is_comparable(now)), None)
 
 
 def _sum_occurrences(occurrences: Sequence[Occurrences]) -> Occurrences:

@@ -14,7 +14,7 @@ from weaklink.harness.base.options import Options
 from weaklink.harness.plan.migration import migrate_cell
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
 from weaklink.harness.results.campaign_stats import group_into_sessions, load_tallies
-from weaklink.harness.results.circumstances import NO_EPISODE, Occurrences
+from weaklink.harness.results.circumstances import NO_EPISODE, Occurrences, cover_all_episodes
 from weaklink.harness.results.former_signatures import as_program_signature
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.run_counts import Counts, list_occurrences, select_samples
@@ -165,6 +165,25 @@ def _update_file(
         save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
     remaining = [str(failure) for failure in new if failure not in selected]
     return AcceptanceUpdate(path, added, removed, remaining, campaign)
+
+
+def widen_acceptances(plan_file: Path, texts: Sequence[str]) -> AcceptanceUpdate:
+    """Let the entries that contain one of the `texts`, or else all, cover every episode.
+
+    Raises:
+        UserError: If the file is invalid, or cannot be written.
+    """
+    path = get_accepted_path(plan_file)
+    accepted = load_accepted(path, plan_file)
+    entries = [
+        replace(entry, seen=cover_all_episodes(entry.seen))
+        if not texts or any(text in str(entry.failure) for text in texts)
+        else entry
+        for entry in accepted.campaign_failures
+    ]
+    if widened := [entry for entry in entries if entry not in accepted.campaign_failures]:
+        save_accepted(path, replace(accepted, campaign_failures=tuple(entries)))
+    return AcceptanceUpdate(path, widened, (), ())
 
 
 def _migrate_entry(entry: CampaignFailure, listed: Collection[CellFailure]) -> CampaignFailure:

@@ -27,6 +27,7 @@ from weaklink.harness.plan.lookup import USER_PLANS_DIR, locate_in_project
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.migration import (
     EVERY_CELL,
+    EVERY_EPISODE,
     FORMAT_LINE,
     migrate_accepted_failures,
     read_plan_format,
@@ -123,7 +124,10 @@ class CampaignFailure(Options):
         if lines := [line for line in self.seen if line.episode == NO_EPISODE]:
             failed = sum(line.failed for line in lines)
             places.append(f"{failed:,} of {pluralize(sum(line.runs for line in lines), 'run')}")
-        if names := list(dict.fromkeys(line.episode for line in self.seen if line.episode)):
+        names = list(dict.fromkeys(line.episode for line in self.seen if line.episode))
+        if EVERY_EPISODE in names:
+            return f"{self.failure}, in any episode"
+        if names:
             places.append(f"the episode{'s' if len(names) > 1 else ''} {', '.join(names)}")
         if not places:
             return str(self.failure)

@@ -151,7 +151,8 @@ class CampaignAcceptances:
             if signature == result.signature:
                 note = (
                     f'The acceptance "{entry.reason}" does not cover it, because it occurred '
-                    f"{_describe_episodes(covered)} then, and now {_describe_episodes(others)}."
+                    f"{_describe_episodes(covered)} then, and now {_describe_episodes(others)}. "
+                    "If it is the same bug, accept it again, perhaps with --all-episodes."
                 )
         return note
 

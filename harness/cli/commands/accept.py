@@ -9,11 +9,14 @@ from weaklink.harness.base.durations import format_duration, parse_duration_opti
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.file_names import ACCEPT_DIRECTORY
 from weaklink.harness.base.log import log_warning
+from weaklink.harness.build.plan_loader import find_searched_path
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.plan.overrides import PlanOverrides
-from weaklink.harness.search.accept import AcceptanceUpdate
+from weaklink.harness.results.circumstances import may_spread
+from weaklink.harness.search.accept import AcceptanceUpdate, widen_acceptances
 from weaklink.harness.search.accept_sampling import extend_acceptances, find_search_to_repeat
+from weaklink.harness.search.accepted_file import CampaignFailure
 from weaklink.harness.search.campaign import CampaignOptions
 
 
@@ -24,10 +27,31 @@ def parse_options(max_time: str, jobs: int | None, results_dir: Path) -> Campaig
 
 
 def finish_update(
+    update: AcceptanceUpdate,
+    name: str,
+    texts: Sequence[str],
+    options: CampaignOptions,
+    *,
+    all_episodes: bool,
+) -> None:
+    """Print an update, base its entries on more runs if they need it, and widen them if asked."""
+    if update.added or update.removed or update.remaining or not all_episodes:
+        _print_update(update)
+    _continue_search(update, name, texts, options)
+    entries = [entry for entry in update.added if isinstance(entry, CampaignFailure)]
+    if all_episodes:
+        _print_update(widen_acceptances(find_searched_path(name), texts))
+    elif any(may_spread(entry.seen) for entry in entries):
+        echo(
+            "Some episodes showed a failure only once, so a later search will probably show it in "
+            "another\nepisode, and fail. To accept it there too, repeat this command with "
+            "--all-episodes."
+        )
+
+
+def _continue_search(
     update: AcceptanceUpdate, name: str, texts: Sequence[str], options: CampaignOptions
 ) -> None:
-    """Print an update. If its search was short, base the new entries on more runs."""
-    _print_update(update)
     search = find_search_to_repeat(update, options.max_time)
     if search is None:
         return

@@ -48,6 +48,11 @@ fail_fast_option = click.option(
     help="Accept only the failures of chaos or fuzz whose signature contains this. Repeatable.",
 )
 @click.option(
+    "--all-episodes",
+    is_flag=True,
+    help="Also accept the failures in the episodes that have not shown them yet.",
+)
+@click.option(
     "--max-time",
     default="2m",
     metavar="DURATION",
@@ -60,6 +65,7 @@ def accept(
     plan: str,
     reason: str | None,
     signature: tuple[str, ...],
+    all_episodes: bool,
     max_time: str,
     jobs: int | None,
     results_dir: Path,
@@ -76,7 +82,7 @@ def accept(
 
     options = parse_options(max_time, jobs, results_dir)
     update = accept_campaign_failures(find_searched_path(plan), results_dir, reason, signature)
-    finish_update(update, plan, signature, options)
+    finish_update(update, plan, signature, options, all_episodes=all_episodes)
     return 0
 
 

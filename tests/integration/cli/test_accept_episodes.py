@@ -80,9 +80,9 @@ def search(**options: Any) -> CampaignResult:
     return weaklink.chaos("a.yaml", max_time="1ms", seed=0, jobs=1, **options)
 
 
-def accept() -> dict[str, Any]:
+def accept(*options: str) -> dict[str, Any]:
     """Accept the last search's failures, and return the episodes of each entry."""
-    assert main(["accept", "a.yaml", "--reason", "Known", "--max-time", "0s"]) == EXIT_OK
+    assert main(["accept", "a.yaml", "--reason", "Known", "--max-time", "0s", *options]) == EXIT_OK
     entries = load_accepted(Path("a.accepted.yaml")).campaign_failures
     return {entry.signature: list_covered_episodes(entry.seen) for entry in entries}
 
@@ -112,6 +112,30 @@ def test_search_finds_and_accepts_the_failures_of_all_episodes(bugs: Bugs) -> No
     assert search().passed
     write_plan(rate=70)  # An edit voids nothing.
     assert search().passed
+
+
+def test_acceptance_for_all_episodes_covers_only_its_own_failure(
+    bugs: Bugs, capsys: pytest.CaptureFixture[str]
+) -> None:
+    bugs["second"] = "old"
+    search()
+    accept()
+    assert "--all-episodes" in capsys.readouterr().out
+    assert accept("--all-episodes") == {"toy: data: old": None}
+    bugs["third"] = "old"
+    assert search().passed
+    bugs["third"] = "new"
+    assert list(search().failures) == ["toy: data: new"]
+    assert accept() == {"toy: data: old": None, "toy: data: new": {"third"}}
+    assert "--all-episodes" not in capsys.readouterr().out
+
+
+def test_all_episodes_applies_only_to_the_selected_signatures(bugs: Bugs) -> None:
+    bugs["second"] = "other"
+    search()
+    accept()
+    covered = accept("--all-episodes", "--signature", "other")
+    assert covered == {"toy: data: old": {"first"}, "toy: data: other": None}
 
 
 def test_other_episodes_count_next_to_an_accepted_failure(bugs: Bugs) -> None:

@@ -15,6 +15,7 @@ from weaklink.harness.results.circumstances import (
     Circumstances,
     Occurrences,
     compute_chance_of_excess,
+    cover_all_episodes,
     describe_change,
     list_new_circumstances,
 )
@@ -117,3 +118,12 @@ def test_unchanged_bug_rarely_counts_as_changed(seeds: Seeds) -> None:
             nights = [draw_night(rng, runs, rate, weights) for _ in range(2)]
             alarms += is_changed(*nights)
         assert alarms <= 20
+
+
+@pytest.mark.parametrize(("failed", "is_other"), [(1, False), (3, False), (7, True)])
+def test_acceptance_for_all_episodes_does_not_cover_a_new_frequent_failure(
+    failed: int, is_other: bool
+) -> None:
+    seen = Occurrences(configuration="a", episode="isolate", runs=7, failed=7)
+    now = [seen, replace(seen, episode="power-failure", failed=failed)]
+    assert is_changed(cover_all_episodes([seen]), now) == is_other
