@@ -5,8 +5,11 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_CANNOT_TELL,
     EXIT_ERROR,
@@ -14,7 +17,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
 )
-from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.verify_findings import (
@@ -32,6 +35,7 @@ from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.repro_command import format_shrink_command
 from weaklink.harness.run.build_identity import has_unchanged_programs
 from weaklink.harness.search.campaign import CampaignOptions
+from weaklink.harness.search.edited_system import find_edited_system
 from weaklink.harness.search.events import CampaignProgress, SearchEvent, run_search
 from weaklink.harness.search.failed_visits import WANTED_FAILURES, FailedTest, load_failed_test
 from weaklink.harness.search.failures import find_run_scope
@@ -90,12 +94,27 @@ def run_verify(name: str, build_command: str | None, options: CampaignOptions) -
     if build_command and (status := run_build_command(build_command)):
         reason = f"the build command exited with {status}"
         return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
+    options = _add_edited_system(failure.run_dir if failure else run_dir, options)
     try:
         return _verify_quickest(test, failure, options)
     except UnusableBuildError as error:
         echo(str(error), err=True)
         reason = "the plan cannot be loaded with this build"
         return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
+
+
+def _add_edited_system(run_dir: Path, options: CampaignOptions) -> CampaignOptions:
+    """Return the options with the `system` of the run's plan file, if the user has changed that."""
+    try:
+        edited = find_edited_system(run_dir)
+    except UserError:  # An old commit may have an invalid file, and the saved plan needs none.
+        return options
+    if edited is None:
+        return options
+    keys = join_truncated([f"`{key}`" for key in edited.keys])
+    echo_progress(sanitize_line(f"Using the changes to the system in {edited.plan_file}: {keys}"))
+    set_options = (edited.assignment, *options.overrides.set_options)
+    return replace(options, overrides=replace(options.overrides, set_options=set_options))
 
 
 def _verify_quickest(
