@@ -21,6 +21,7 @@ from weaklink.checker.run.node_crashes import (
     check_exits,
     find_exit_gaps,
 )
+from weaklink.harness.analysis.ledger import read_service_report
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
@@ -36,7 +37,7 @@ from weaklink.harness.build.seeded_bugs import without_bug
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.check.episode_verdicts import tabulate_run
-from weaklink.harness.check.run_checks import checkers_for_partial_run
+from weaklink.harness.check.run_checks import checkers_for_failed_baseline, checkers_for_partial_run
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
@@ -306,7 +307,9 @@ def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) ->
     saved_results = run.results.get("results", {})
     verdicts = {name: saved["verdict"] for name, saved in saved_results.items()}
     invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # This ended the run.
-    if (
+    if read_service_report(run.history).baseline_failure:
+        checkers = checkers_for_failed_baseline(checkers, run.history)
+    elif (
         run.results.get("stop_reason")
         or invariant_violated
         or verdicts.get(NODE_CRASHES_CHECK) == Verdict.UNKNOWN

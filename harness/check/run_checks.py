@@ -17,6 +17,7 @@ from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
+from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.results.error_findings import violation_to_finding
@@ -49,16 +50,24 @@ def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
 
 def _check_failed_baseline(run: FinishedRun) -> CheckSuite:
     """Start the checks of a run that had no workload and no fault."""
-    checkers: dict[str, Checker] = {"availability": AvailabilityChecker()}
-    # It needs no final reads, and shows if a compare-and-set failed because a write was ignored.
-    linearizable = run.test.checkers.get("linearizable")
-    has_writes = any(call.is_ok for call in run.history.calls)
-    if isinstance(linearizable, ThresholdChecker) and has_writes:
-        checkers["linearizable"] = linearizable.checker
+    checkers = checkers_for_failed_baseline(run.test.checkers, run.history)
     with_reports = node_reports.add_node_report_checkers(
         checkers, run.history, has_patterns=has_forbidden_patterns(run.test)
     )
     return CheckSuite(with_reports, run.history, time_limit=run.check_time_limit)
+
+
+def checkers_for_failed_baseline(
+    checkers: Mapping[str, Checker], history: History
+) -> dict[str, Checker]:
+    """Return the checkers that apply to a run whose system did not work before the workload."""
+    applicable: dict[str, Checker] = {"availability": AvailabilityChecker()}
+    # It needs no final reads, and shows if a compare-and-set failed because a write was ignored.
+    linearizable = checkers.get("linearizable")
+    has_writes = any(call.is_ok for call in history.calls)
+    if isinstance(linearizable, ThresholdChecker) and has_writes:
+        applicable["linearizable"] = linearizable.checker
+    return applicable
 
 
 def _select_checkers(run: FinishedRun) -> Mapping[str, Checker]:

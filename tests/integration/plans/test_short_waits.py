@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,10 +12,12 @@ from tests.integration.plans.test_episode_series import list_verdicts
 from tests.integration.plans.test_episodes import CRASH, load_for
 from tests.support.fakes.scripted_store import StoreRequest, StoreScript, build_script_plan
 from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.symptoms import NO_RECOVERY, STALE_READ, Promise
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.executors.series import run_test
@@ -167,3 +170,15 @@ def test_outage_of_a_follower_is_not_dated_back_to_its_refusals() -> None:
         ("one-client", Verdict.VALID),
         ("crash", Verdict.INVALID),
     ]
+
+
+def test_saved_run_that_failed_its_baseline_keeps_its_verdicts(tmp_path: Path) -> None:
+    def refuse_new_keys(request: StoreRequest) -> Any:
+        return "status-500" if request.op.f == "write" and request.op.key != 1 else None
+
+    built = build_script_plan(refuse_new_keys, nemesis=[CRASH])
+    result = run_plan(built, RunOptions(results_dir=tmp_path))
+    assert result.results["availability"].has_code(FindingCode.BASELINE_FAILED)
+    verdicts = {name: check.verdict for name, check in result.results.items()}
+    again = recheck_run(result.directory, is_own_run=True)
+    assert {name: check.verdict for name, check in again.outcomes.items()} == verdicts
