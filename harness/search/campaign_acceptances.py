@@ -150,9 +150,8 @@ class CampaignAcceptances:
             entries.history.outgrown[signature] = entry.seen
             if signature == result.signature:
                 note = (
-                    f'The acceptance "{entry.reason}" does not cover it, because it occurred '
-                    f"{_describe_episodes(covered)} then, and now {_describe_episodes(others)}. "
-                    "If it is the same bug, accept it again, perhaps with --all-episodes."
+                    f'The acceptance "{entry.reason}" does not cover {_describe_episodes(others)}. '
+                    "If this is the same bug, accept it again, perhaps with --all-episodes."
                 )
         return note
 
@@ -195,7 +194,7 @@ class CampaignAcceptances:
 
 def _describe_episodes(episodes: Collection[str]) -> str:
     return join_truncated(
-        f"in episode {name}" if name else "with timed or random faults" for name in sorted(episodes)
+        f"the episode {name}" if name else "timed or random faults" for name in sorted(episodes)
     )
 
 

@@ -106,7 +106,12 @@ def execute_run_task(results_dir: Path, retention: Retention, task: RunTask) -> 
         return [clusters.run(task.plan, options)]
     main = run_test(task.plan, options, clusters.run, fail_fast=task.fail_fast)
     overlaps = frozenset().union(*(result.fault_overlaps for result in clusters.results))
-    others = [result for result in clusters.results if result.started != main.started]
+    others = [
+        # Later clusters have run the episodes that this one left.
+        replace(result, episode_table=replace(result.episode_table, unfinished=()))
+        for result in clusters.results
+        if result.started != main.started
+    ]
     return [replace(main, fault_overlaps=overlaps), *others]
 
 

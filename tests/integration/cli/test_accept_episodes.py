@@ -108,6 +108,7 @@ def test_search_finds_and_accepts_the_failures_of_all_episodes(bugs: Bugs) -> No
     bugs |= {"second": "other", "third": "old"}
     result = search()
     assert (len(result.runs), len(result.failures)) == (1, 2)
+    assert not result.failures["toy: data: other"].runs[0].episode_table.unfinished
     assert accept() == {"toy: data: old": {"first", "third"}, "toy: data: other": {"second"}}
     assert search().passed
     write_plan(rate=70)  # An edit voids nothing.
