@@ -14,7 +14,9 @@ from random import Random
 import click
 
 from bench.ordinary_bugs.project import SERVER, Project
+from weaklink.harness.cli.commands.verify_findings import describe_rate
 from weaklink.harness.search.failed_visits import load_failed_test
+from weaklink.harness.search.verify_visits import list_checks
 
 # Their descriptions suggest that they need no narrow window, and no particular winner of a vote.
 DEFECTS = ("d01", "d07", "d09", "d10", "d15", "d16", "d17", "d18", "d19", "d20")
@@ -33,10 +35,8 @@ def measure(defect: str, project: Project, rebuilds: int) -> tuple[float | None,
         return None, Counter()
     repeat_s = failed.wall_s - test.duration_s
     rates = [
-        f"{finding.symptom.name} in {visit.count_failed(number)} of {visit.counts.row.decided} "
-        f"visits of {visit.label}"
-        for visit in test.visits
-        for number, finding in visit.findings.items()
+        f"{check.finding.symptom.name} in {describe_rate(check)} of {check.visit.label}"
+        for check in list_checks(test)
     ]
     click.echo(f"{case.name}: {', '.join(rates)}; measured in {repeat_s:.0f} s")
 

@@ -2,13 +2,16 @@
 
 Only the build that failed can tell that, and the user is about to replace it. `weaklink run`
 therefore measures at the end of a failed test, and `verify` later reads the counts.
+
+A finding's first visit may have shown it by luck, while a later one nearly always does. The
+repetitions therefore move among all its visits, and `verify` uses the one that fails most often.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from random import Random
 
@@ -49,7 +52,7 @@ from weaklink.nemesis.episodes.visits import list_visits
 WANTED_FAILURES = 8
 # For how long a cluster repeats the visit. A cluster without the finding is followed by a longer
 # one, because some bugs need an older cluster. The first is brief, because some workloads show a
-# failure only in their final reads. A finding that all of these miss in a row is too rare.
+# failure only in their final reads. A visit is given up if all of these miss in a row.
 CLUSTER_LENGTHS = (LATER_TIME_LIMIT, 8 * SECOND, 16 * SECOND)
 # No cluster starts once the repetitions have taken as long as the test, or this long if that is
 # more. It suffices for several findings of a server that starts in seconds.
@@ -70,11 +73,11 @@ class VisitPlan(Struct, frozen=True):
 
 
 class FailedVisit(Struct):
-    """A visit of a saved run, with the findings that it was the first to show.
+    """A visit of a saved run, with the findings that it showed.
 
     Attributes:
         run_dir: The run.
-        findings: The findings, by their numbers in the test.
+        findings: The findings, by their numbers in the test. Each names this run and visit.
         counts: How often they have recurred.
     """
 
@@ -122,7 +125,7 @@ class FailedTest(Struct, frozen=True):
     """A saved test with episodes, as far as it concerns one of its runs.
 
     Attributes:
-        visits: Those of the findings that are to be verified.
+        visits: All that showed one of the findings that are to be verified, in order.
         known: All findings of the test, also those that are accepted.
         run_dirs: Its runs that still exist, in order.
         episodes: The episodes that it has begun.
@@ -143,9 +146,20 @@ class FailedTest(Struct, frozen=True):
         findings = (each for visit in self.visits for each in visit.findings.values())
         return any(finding.verdict is Verdict.INVALID for finding in findings)
 
+    @property
+    def numbers(self) -> list[int]:
+        """The numbers of the findings that are to be verified."""
+        return sorted({number for visit in self.visits for number in visit.findings})
+
+    def choose_visit(self, number: int) -> FailedVisit:
+        """Return the visit of a finding that needs the fewest passes, or else its first."""
+        visits = [visit for visit in self.visits if number in visit.findings]
+        recurred = [visit for visit in visits if visit.count_failed(number)]
+        return min(recurred, key=lambda visit: visit.count_needed(number), default=visits[0])
+
     def list_failure_counts(self) -> list[int]:
-        """Return how often each finding has recurred."""
-        return [visit.count_failed(number) for visit in self.visits for number in visit.findings]
+        """Return how often each finding has recurred in its chosen visit."""
+        return [self.choose_visit(number).count_failed(number) for number in self.numbers]
 
 
 def load_failed_test(run_dir: Path) -> FailedTest | None:
@@ -188,10 +202,12 @@ def load_failed_test(run_dir: Path) -> FailedTest | None:
         if not _is_accepted(runs_dir / finding.run, finding)
     }
     run_dirs = [runs_dir / Path(name).name for name in table.runs if table.has_other_runs]
+    run_dirs = [path for path in run_dirs if (path / PLAN_FILE).is_file()] or [main_dir]
+    occurrences = [each for path in run_dirs for each in load_table(path).findings if each.run]
     return FailedTest(
-        _group_by_visit(runs_dir, unaccepted or findings),
+        _group_by_visit(runs_dir, unaccepted or findings, occurrences),
         table.findings,
-        [path for path in run_dirs if (path / PLAN_FILE).is_file()] or [main_dir],
+        run_dirs,
         [row.name for row in table.rows],
         table.duration_s or main.duration_s,
         main.build,
@@ -207,14 +223,21 @@ def _is_accepted(run_dir: Path, finding: EpisodeFinding) -> bool:
     return bool(check and check.accepted_reason)
 
 
-def _group_by_visit(runs_dir: Path, findings: dict[int, EpisodeFinding]) -> list[FailedVisit]:
+def _group_by_visit(
+    runs_dir: Path, findings: dict[int, EpisodeFinding], occurrences: Sequence[EpisodeFinding]
+) -> list[FailedVisit]:
     visits: dict[tuple[str, str], FailedVisit] = {}
-    for number, finding in findings.items():
-        place = (finding.run, finding.visit)
-        if place not in visits:
-            run_dir = runs_dir / finding.run
-            visits[place] = FailedVisit(run_dir, {}, _load_counts(run_dir, finding.visit))
-        visits[place].findings[number] = finding
+    for seen in (*findings.values(), *occurrences):
+        for number, finding in findings.items():
+            if not finding.is_repeated_by(seen):
+                continue
+            place = (seen.run, seen.visit)
+            if place not in visits:
+                run_dir = runs_dir / seen.run
+                visits[place] = FailedVisit(run_dir, {}, _load_counts(run_dir, seen.visit))
+            visits[place].findings[number] = replace(
+                finding, run=seen.run, visit=seen.visit, visit_number=seen.visit_number
+            )
     return list(visits.values())
 
 
@@ -237,62 +260,86 @@ def choose_repeat_time_s(test: FailedTest) -> float:
 
 
 def repeat_failed_visits(
-    test: FailedTest, on_progress: Callable[[FailedVisit], None], *, may_be_fixed: bool
+    test: FailedTest, on_progress: Callable[[FailedVisit, int], None], *, may_be_fixed: bool
 ) -> None:
-    """Repeat each visit until its findings have recurred often enough, and save its counts.
+    """Repeat the visits of each finding until one has shown it often enough, and save the counts.
 
-    The visits share the time equally. `on_progress` is called before each cluster. If the build
-    `may_be_fixed`, in a file that its digest does not cover, nothing counts until a finding recurs.
+    The findings share the time equally.
+
+    Args:
+        test: The failed test.
+        on_progress: Is called before each cluster, with its visit and the number of the finding.
+        may_be_fixed: Whether a file that the digest does not cover may have a fix. A visit then
+            counts nothing until it has shown a finding.
 
     Raises:
         UserError: If a plan cannot be built.
         OSError: If the counts cannot be saved.
     """
     end_s = time.monotonic() + choose_repeat_time_s(test)
-    for position, visit in enumerate(test.visits):
-        now_s = time.monotonic()
-        share_s = (end_s - now_s) / (len(test.visits) - position)
-        _repeat_visit(visit, test.build, now_s + share_s, on_progress, may_be_fixed=may_be_fixed)
-
-
-def _repeat_visit(
-    visit: FailedVisit,
-    build: ProgramBuild,
-    end_s: float,
-    on_progress: Callable[[FailedVisit], None],
-    *,
-    may_be_fixed: bool,
-) -> None:
-    """Count clusters until the time is up, each finding has enough failures, or none recurs."""
-    plan = visit.load_plan(PlanOverrides())
-    options = RunOptions(
-        results_dir=find_results_directory(visit.run_dir) / VERIFY_DIRECTORY,
-        retention=Retention.NONE,
-        findings_only=True,
-        is_cancelable=True,
-    )
-    rng = Random(f"{plan.plan.seed} {visit.counts.times.clusters}")
-    counts = visit.counts
-    misses = 0
-    length = CLUSTER_LENGTHS[0]
-    while misses < len(CLUSTER_LENGTHS) and time.monotonic() < end_s:
-        wanted = [
-            finding
-            for finding in visit.findings.values()
-            if counts.count_failed(finding) < WANTED_FAILURES
-        ]
-        if not wanted:
+    repeaters = [_VisitRepeater(visit, may_be_fixed=may_be_fixed) for visit in test.visits]
+    spent_s = dict.fromkeys(test.numbers, 0.0)
+    while spent_s and time.monotonic() < end_s:
+        number = min(spent_s, key=spent_s.__getitem__)
+        candidates = [each for each in repeaters if each.may_show(number)]
+        if not candidates or test.choose_visit(number).count_failed(number) >= WANTED_FAILURES:
+            del spent_s[number]
+            continue
+        repeater = max(candidates, key=lambda each: each.estimate_rate(number))
+        on_progress(repeater.visit, number)
+        start_s = time.monotonic()
+        if not repeater.run_cluster(number, test.build):
             return
-        on_progress(visit)
-        length = max(length, CLUSTER_LENGTHS[misses])
-        cluster = plan.plan_cluster(rng.randrange(_SEED_COUNT), length)
+        spent_s[number] += time.monotonic() - start_s
+
+
+class _VisitRepeater:
+    """Runs the clusters that repeat one `visit`, and adds them to its counts."""
+
+    def __init__(self, visit: FailedVisit, *, may_be_fixed: bool) -> None:
+        self.visit = visit
+        self._counts = visit.counts
+        self._may_be_fixed = may_be_fixed
+        self._misses = dict.fromkeys(visit.findings, 0)  # The latest clusters without a finding.
+        self._length = CLUSTER_LENGTHS[0]
+
+    @cached_property
+    def _plan(self) -> VisitPlan:
+        return self.visit.load_plan(PlanOverrides())
+
+    def may_show(self, number: int) -> bool:
+        """Return whether the visit has had a finding, and has not missed it too often since."""
+        return number in self._misses and self._misses[number] < len(CLUSTER_LENGTHS)
+
+    def estimate_rate(self, number: int) -> float:
+        """Return how often the visit shows a finding, by Laplace's rule. That is 0.5 at first."""
+        failed = self._counts.count_failed(self.visit.findings[number])
+        return (failed + 1) / (self._counts.row.decided + 2)
+
+    def run_cluster(self, number: int, build: ProgramBuild) -> bool:
+        """Look for a finding on one more cluster, and return whether that had the failed build."""
+        visit = self.visit
+        options = RunOptions(
+            results_dir=find_results_directory(visit.run_dir) / VERIFY_DIRECTORY,
+            retention=Retention.NONE,
+            findings_only=True,
+            is_cancelable=True,
+        )
+        rng = Random(f"{self._plan.plan.seed} {self._counts.times.clusters}")
+        self._length = max(self._length, CLUSTER_LENGTHS[self._misses[number]])
+        cluster = self._plan.plan_cluster(rng.randrange(_SEED_COUNT), self._length)
         result = run_in_user_namespace(partial(run_catching_errors, options=options), cluster)
-        if result.error or result.build.has_other_programs(build):
-            return
+        if result.build.has_other_programs(build):
+            return False
+        if result.error:
+            self._misses = dict.fromkeys(self._misses, len(CLUSTER_LENGTHS))
+            return True
+
         shown = [finding for finding in visit.findings.values() if shows_finding(result, finding)]
-        counts = counts.add_run(result, shown)
-        misses = 0 if any(finding in shown for finding in wanted) else misses + 1
-        may_be_fixed = may_be_fixed and not shown
-        if not may_be_fixed:
-            visit.counts = counts
-            save_visit_counts(visit.run_dir, counts)
+        self._counts = self._counts.add_run(result, shown)
+        self._misses[number] = 0 if visit.findings[number] in shown else self._misses[number] + 1
+        self._may_be_fixed = self._may_be_fixed and not shown
+        if not self._may_be_fixed:
+            visit.counts = self._counts
+            save_visit_counts(visit.run_dir, self._counts)
+        return True

@@ -59,7 +59,7 @@ class FindingCheck(Struct):
 
     Attributes:
         number: The finding's number in its test.
-        visit: The visit that showed it.
+        visit: The visit that shows it most often.
         needed_visits: How many visits must pass, or 0 if the finding has never recurred.
         needed_clusters: On at least how many clusters.
         passed_visits: How many have passed.
@@ -131,13 +131,13 @@ def prefers_visits(test: FailedTest, failure: SavedFailure) -> bool:
 def list_checks(test: FailedTest) -> list[FindingCheck]:
     """Return what each finding of a test needs, in their order."""
     checks = []
-    for visit in test.visits:
-        for number in visit.findings:
-            if visit.count_failed(number):
-                checks.append(FindingCheck(number, visit, *visit.count_needed(number)))
-            else:
-                checks.append(FindingCheck(number, visit, verdict=FixVerdict.NOT_MEASURED))
-    return sorted(checks, key=lambda check: check.number)
+    for number in test.numbers:
+        visit = test.choose_visit(number)
+        if visit.count_failed(number):
+            checks.append(FindingCheck(number, visit, *visit.count_needed(number)))
+        else:
+            checks.append(FindingCheck(number, visit, verdict=FixVerdict.NOT_MEASURED))
+    return checks
 
 
 def estimate_time_s(test: FailedTest, checks: Sequence[FindingCheck], jobs: int = 1) -> float:
@@ -264,6 +264,8 @@ class _VisitSource(CaseSource[VisitsResult]):
             self._test_plan = _restore_test_plan(test, self.overrides)
             for visit in test.visits:
                 checks = [check for check in self._checks if check.visit is visit]
+                if not checks:
+                    continue
                 plan = visit.load_plan(self.overrides)
                 self._repetitions.append(_Repetition(plan, checks, visit.counts.times))
                 for check in checks:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -54,7 +55,6 @@ from weaklink.harness.search.verify_visits import (
     FindingCheck,
     VisitsResult,
     estimate_time_s,
-    list_checks,
     prefers_visits,
     verify_visits,
 )
@@ -140,16 +140,20 @@ def _complete_counts(test: FailedTest, options: CampaignOptions) -> set[int]:
     """
     if options.overrides.set_options or not has_unchanged_programs(test.build):
         return set()
-    before = {check.number: check.visit.count_failed(check.number) for check in list_checks(test)}
-    if min(before.values()) >= WANTED_FAILURES:
+    before = _count_recurrences(test)
+    if min(test.list_failure_counts()) >= WANTED_FAILURES:
         return set()
     echo_progress("The program has not changed, so this first measures how often it fails")
     repeat_with_progress(test, may_be_fixed=True)
-    return {
-        check.number
-        for check in list_checks(test)
-        if check.visit.count_failed(check.number) > before[check.number]
-    }
+    return set(_count_recurrences(test) - before)
+
+
+def _count_recurrences(test: FailedTest) -> Counter[int]:
+    """Return how often each finding has recurred in any visit, by its number."""
+    counts = Counter[int]()
+    for visit in test.visits:
+        counts.update({number: visit.count_failed(number) for number in visit.findings})
+    return counts
 
 
 def _verify_findings(test: FailedTest, options: CampaignOptions, recurred: set[int]) -> int:

@@ -39,10 +39,10 @@ def repeat_with_progress(test: FailedTest, *, may_be_fixed: bool) -> None:
     """Measure how often the findings of a test recur. An error only leaves them unmeasured."""
     with ExitStack() as stack:
 
-        def show(visit: FailedVisit) -> None:
+        def show(visit: FailedVisit, number: int) -> None:
             stack.close()
-            failed = min(map(visit.count_failed, visit.findings))
-            text = f"  repeating {visit.label}, for `verify`: {pluralize(failed, 'failure')} so far"
+            failures = pluralize(visit.count_failed(number), "failure")
+            text = f"  repeating {visit.label} for finding {number}: {failures} so far"
             stack.enter_context(show_activity(sanitize_line(text)))
 
         try:
@@ -76,8 +76,11 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
 
 def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     checks = list_checks(test)
-    rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
-    fields = {"Recurred": ", ".join(rates)}
+    rates = [
+        f"finding {check.number} in {describe_rate(check)} of {check.visit.label}"
+        for check in checks
+    ]
+    fields = {"Recurred": sanitize_line(", ".join(rates))}
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
     if quick := _list_open(checks):
         estimate = format_estimate(estimate_time_s(test, quick))

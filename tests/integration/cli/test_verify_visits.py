@@ -206,6 +206,21 @@ def test_bug_of_an_old_cluster_is_measured_and_found_on_old_clusters(project: Pr
     assert project.clusters == [["third"] * 7]
 
 
+def test_finding_is_verified_in_the_visit_that_shows_it_most_often(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        is_lucky = len(project.clusters) == 1 and episode == "first"
+        return STALE if is_lucky or episode == "third" else ""
+
+    project.fail(bug)
+    assert count_failures() == [WANTED_FAILURES]
+    assert sum(cluster[0] == "first" for cluster in project.clusters) == 2  # It was soon left.
+    project.edit(in_episodes(third=STALE))
+    assert project.verify() == EXIT_FAILED
+    assert project.clusters == [["third"]]
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_OK
+
+
 def test_fix_of_only_the_first_episode_is_no_fix(project: Project) -> None:
     project.fail(in_episodes(first=STALE, third=STALE))
     project.edit(in_episodes(third=STALE))
