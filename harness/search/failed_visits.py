@@ -5,6 +5,8 @@ therefore measures at the end of a failed test, and `verify` later reads the cou
 
 A finding's first visit may have shown it by luck, while a later one nearly always does. The
 repetitions therefore move among all its visits, and `verify` uses the one that fails most often.
+The best of several rates is somewhat too high. The margin of Fisher's test absorbs that, and the
+last step of `verify` gives all the other visits a chance to fail.
 """
 
 from __future__ import annotations
