@@ -75,22 +75,24 @@ class VisitPlan(Struct, frozen=True):
 
 
 class FailedVisit(Struct):
-    """A visit of a saved run, with the findings that it showed.
+    """A visit of a saved run that showed a finding. Its repetitions may show others too.
 
     Attributes:
         run_dir: The run.
-        findings: The findings, by their numbers in the test. Each names this run and visit.
+        findings: All that are to be verified, by their numbers. Each names this run and visit.
         counts: How often they have recurred.
+        shown: The numbers of those that it showed in the test.
     """
 
     run_dir: Path
     findings: dict[int, EpisodeFinding]
     counts: VisitCounts
+    shown: set[int] = set()
 
     @property
     def label(self) -> str:
         """The episode and its target, such as "isolate leader"."""
-        first = next(iter(self.findings.values()))
+        first = self.findings[min(self.shown)]
         return first.visit.partition(" (")[0] or first.episodes[0]
 
     def count_failed(self, number: int) -> int:
@@ -117,7 +119,7 @@ class FailedVisit(Struct):
         """Build the plan that repeats the visit, or raise UserError."""
         changes = replace(overrides, seed=None, test_count=1).to_list()
         built = load_built_plan(self.run_dir / PLAN_FILE, changes, warns=False)
-        plan = plan_failing_episode(built.plan, built.system, next(iter(self.findings.values())))
+        plan = plan_failing_episode(built.plan, built.system, self.findings[min(self.shown)])
         is_final = any(visit.is_final for visit in list_visits(plan, built.system))
         # The visit failed without what the machine lacked, so that is no gap in its repetition.
         return VisitPlan(replace(plan, unavailable_episodes={}), is_final)
@@ -145,19 +147,18 @@ class FailedTest(Struct, frozen=True):
     @property
     def has_violation(self) -> bool:
         """Whether a finding is a violation. A missing failover only makes a test unknown."""
-        findings = (each for visit in self.visits for each in visit.findings.values())
-        return any(finding.verdict is Verdict.INVALID for finding in findings)
+        return any(each.verdict is Verdict.INVALID for each in self.visits[0].findings.values())
 
     @property
     def numbers(self) -> list[int]:
         """The numbers of the findings that are to be verified."""
-        return sorted({number for visit in self.visits for number in visit.findings})
+        return list(self.visits[0].findings)
 
     def choose_visit(self, number: int) -> FailedVisit:
         """Return the visit of a finding that needs the fewest passes, or else its first."""
-        visits = [visit for visit in self.visits if number in visit.findings]
-        recurred = [visit for visit in visits if visit.count_failed(number)]
-        return min(recurred, key=lambda visit: visit.count_needed(number), default=visits[0])
+        first = next(visit for visit in self.visits if number in visit.shown)
+        recurred = [visit for visit in self.visits if visit.count_failed(number)]
+        return min(recurred, key=lambda visit: visit.count_needed(number), default=first)
 
     def list_failure_counts(self) -> list[int]:
         """Return how often each finding has recurred in its chosen visit."""
@@ -230,17 +231,19 @@ def _group_by_visit(
 ) -> list[FailedVisit]:
     visits: dict[tuple[str, str], FailedVisit] = {}
     for seen in (*findings.values(), *occurrences):
-        for number, finding in findings.items():
-            if not finding.is_repeated_by(seen):
-                continue
-            place = (seen.run, seen.visit)
-            if place not in visits:
-                run_dir = runs_dir / seen.run
-                visits[place] = FailedVisit(run_dir, {}, _load_counts(run_dir, seen.visit))
-            visits[place].findings[number] = replace(
-                finding, run=seen.run, visit=seen.visit, visit_number=seen.visit_number
-            )
+        shown = {number for number, finding in findings.items() if finding.is_repeated_by(seen)}
+        place = (seen.run, seen.visit)
+        if shown and place not in visits:
+            run_dir = runs_dir / seen.run
+            placed = {number: _place_finding(finding, seen) for number, finding in findings.items()}
+            visits[place] = FailedVisit(run_dir, placed, _load_counts(run_dir, seen.visit))
+        if shown:
+            visits[place].shown |= shown
     return list(visits.values())
+
+
+def _place_finding(finding: EpisodeFinding, other: EpisodeFinding) -> EpisodeFinding:
+    return replace(finding, run=other.run, visit=other.visit, visit_number=other.visit_number)
 
 
 def _load_counts(run_dir: Path, label: str) -> VisitCounts:
@@ -311,7 +314,8 @@ class _VisitRepeater:
 
     def may_show(self, number: int) -> bool:
         """Return whether the visit has had a finding, and has not missed it too often since."""
-        return number in self._misses and self._misses[number] < len(CLUSTER_LENGTHS)
+        has_shown = number in self.visit.shown or self.visit.count_failed(number) > 0
+        return has_shown and self._misses[number] < len(CLUSTER_LENGTHS)
 
     def estimate_rate(self, number: int) -> float:
         """Return how often the visit shows a finding, by Laplace's rule. That is 0.5 at first."""

@@ -221,6 +221,19 @@ def test_finding_is_verified_in_the_visit_that_shows_it_most_often(project: Proj
     assert project.verify() == EXIT_OK
 
 
+def test_finding_may_be_measured_in_the_visit_of_another(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        cluster = len(project.clusters)
+        if episode == "third" and cluster == 2:
+            return DUPLICATE
+        return (DUPLICATE, STALE)[cluster % 2] if episode == "first" else ""
+
+    project.fail(bug)
+    test = load_failed_test(LATEST)
+    assert test and test.choose_visit(2) is test.choose_visit(1)
+    assert min(test.list_failure_counts()) >= WANTED_FAILURES
+
+
 def test_fix_of_only_the_first_episode_is_no_fix(project: Project) -> None:
     project.fail(in_episodes(first=STALE, third=STALE))
     project.edit(in_episodes(third=STALE))
