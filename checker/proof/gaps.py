@@ -91,7 +91,7 @@ class Gap(Struct, frozen=True):
         """Return the gap as the reason for an unknown verdict."""
         if self.code == GapCode.RUN_NOT_FINISHED:  # The remedy is always to finish the run.
             return Finding(str(self.code), self.message, remedy=self.remedy)
-        condition = "To pass without this check"
+        condition = "To pass despite this gap in the testing"
         if self.code in _POSSIBLE_BUGS:
             condition = "This may be a bug in the system. Only if you have ruled that out"
         accept = f"{condition}, add `accept_gaps: [{self.code}]` to the plan, or use --accept-gap."

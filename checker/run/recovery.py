@@ -445,17 +445,15 @@ class RecoveryVerdict:
 
     def _describe_rule(self) -> str:
         if self._report.rule is RecoveryRule.REPETITION:
-            return (
-                "; the workload has no service check, so each operation only had to succeed again"
-            )
+            return "; for this workload, that means only that each operation succeeded again"
         allowed = [
             f"{' or '.join(map(_quote_error, codes))} for `{name}`"
             for name, codes in self._report.measured_refusals.items()
         ]
-        text = "; the service check passed"
+        text = "; a final series of test requests succeeded"
         if allowed:
             text += (
-                ". It ignored these errors, because some nodes gave them even before any fault: "
+                ". These errors were ignored, because some nodes gave them even before any fault: "
                 f"{', '.join(allowed)}"
             )
         return text

@@ -85,6 +85,8 @@ _LIBRARY_FRAMES = re.compile(
     rf"^(?<!call last\):\n)(?>(?:{_LIBRARY_FRAME})+)(?=\w)",
     re.MULTILINE,
 )
+# What follows the line with a frame's file: its source, and the markers below that.
+_FRAME_BODY = re.compile(r'^  File ".*\n((?:    .*\n)+)', re.MULTILINE)
 # How Go's runtime reports a signal that it dies of, and one that it has turned into a panic.
 _GO_SIGNAL = re.compile(r"^(SIG[A-Z]+): .*\nPC=0x|^\[signal (SIG[A-Z]+): ", re.MULTILINE)
 
@@ -119,6 +121,17 @@ def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
 
     text = _LIBRARY_FRAMES.sub(omit_library, "".join(f"{line}\n" for line in lines))
     return _LONG_TRACE.sub(shorten, text).splitlines()
+
+
+def select_log_tail(lines: Sequence[str], max_lines: int) -> list[str]:
+    """Return the end of a log with short stack traces. It begins in no frame of a traceback."""
+    shortened = [f"{line}\n" for line in shorten_stack_traces(lines)]
+    text = "".join(shortened)
+    start = sum(map(len, shortened[:-max_lines]))
+    for frame in _FRAME_BODY.finditer(text):
+        if frame.start(1) <= start < frame.end(1) < len(text):
+            start = frame.end(1)
+    return text[start:].splitlines()
 
 
 def find_go_signal(log: str) -> str:

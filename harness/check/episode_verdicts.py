@@ -24,9 +24,9 @@ from weaklink.checker.proof.symptoms import (
 from weaklink.checker.run.coverage import FAILOVER_REMEDY
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.base.text import strip_control_chars
+from weaklink.harness.base.text import join_with_conjunction, strip_control_chars
 from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan
+from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan, list_package_names
 from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.results.episode_table import (
     Disturbance,
@@ -204,7 +204,7 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
     has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
         f"load: {outcome.load}" if has_new_load else "",
-        "" if is_applied else "a fault was not applied",
+        "" if is_applied else _describe_skipped_faults(plan, outcome),
         _describe_short_wait(plan, outcome),
     )
     return EpisodeRow(
@@ -215,6 +215,16 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
         tuple(filter(None, remarks)),
         is_applied,
         dict.fromkeys(outcome.missed_effects, True),
+    )
+
+
+def _describe_skipped_faults(plan: Plan, outcome: EpisodeEnd) -> str:
+    """Return the remark for a visit that lacks a fault which the plan demands."""
+    kinds = dict(zip(list_package_names(plan), (fault.name for fault in plan.nemesis), strict=True))
+    names = dict.fromkeys(f"`{kinds.get(package, package)}`" for package in outcome.skipped_faults)
+    return (
+        f"this row is not a pass, because {join_with_conjunction(list(names), 'and')} "
+        "could not be injected"
     )
 
 

@@ -19,7 +19,7 @@ from weaklink.checker.proof.findings import list_remedies
 from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness import generator as gen
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
-from weaklink.harness.base.crash_log_parser import shorten_stack_traces
+from weaklink.harness.base.crash_log_parser import select_log_tail
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import (
     ErrorInfo,
@@ -408,7 +408,7 @@ def convert_check_result(kind: str, name: str, result: CheckResult) -> SmokeStep
 
 def _read_log_tails(directory: Path) -> dict[str, list[str]]:
     return {
-        node: shorten_stack_traces(lines)[-LOG_TAIL_LINES:]
+        node: select_log_tail(lines, LOG_TAIL_LINES)
         for node in list_nodes_with_logs(directory)
         if (
             lines := [line.text for line in separate_stack_dumps(read_node_log(directory, node))[0]]

@@ -24,10 +24,10 @@ class EpisodeRate(Struct, frozen=True):
         """Return the count and the rate.
 
         >>> EpisodeRate(1204, 600).describe()
-        '1,204 episodes, 120 a minute'
+        '1,204 episodes including repeats, 120 a minute'
         """
         per_minute = 60 * self.count / self.elapsed_s
-        return f"{pluralize(self.count, 'episode')}, {per_minute:,.0f} a minute"
+        return f"{pluralize(self.count, 'episode')} including repeats, {per_minute:,.0f} a minute"
 
 
 class EpisodeReporter:

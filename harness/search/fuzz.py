@@ -70,6 +70,10 @@ from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 MIN_TIME_PER_RUN = 2 * SHORTEST_LIVE_RUN  # Includes starting and stopping the cluster.
+_NO_GENERATED_RUN = (
+    "not tested: generated plans. The standard test comes first, and no time was left after it; "
+    "increase --max-time."
+)
 # The errors with which a program may react to settings that it cannot use.
 _REFUSAL_CODES = frozenset(
     {
@@ -137,6 +141,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._has_default_time = options.has_default_time
         if self._has_default_time:
             self.min_runs = max(1, self._count_required_runs(required_seeds.values()))
+        self._lacks_generated_run = bool(opening)
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
         self._traffic: dict[str, TrafficSource] = {}
@@ -241,6 +246,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
             is_standard = purpose is Purpose.STANDARD
             if is_standard:
                 self._assess_standard_test(plan, result)
+            else:
+                self._lacks_generated_run = False
             if not (is_standard and result.exit_code == EXIT_UNKNOWN):  # It has a gap.
                 self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
@@ -280,6 +287,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         )
         run_once = [self.plans[index] for index, runs in self._runs_by_plan.items() if runs == 1]
         return [
+            *([_NO_GENERATED_RUN] if self._lacks_generated_run else []),
             *describe_untested_faults(self.plans, applied_faults),
             *unreached,
             *describe_single_runs(run_once),

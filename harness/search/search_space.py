@@ -242,12 +242,11 @@ def _describe_sizes(bases: Sequence[ResolvedPlan]) -> str:
 
 
 def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> Iterator[str]:
-    yield from _format_list("faults", searched)
+    """Name the faults of generated plans. `describe_untested_faults` has the undeclared ones."""
+    yield from _format_list("faults in generated plans", searched)
 
     others = _list_other_faults(bases, searched)
-    undeclared = [name for name in others if any(_is_supported(base, name) for base in bases)]
-    yield from _format_list("  other faults, not declared as tolerated", undeclared)
-    unsupported = [name for name in others if name not in undeclared]
+    unsupported = [name for name in others if not any(_is_supported(base, name) for base in bases)]
     yield from _format_list("  other faults, not supported by the adapter or plan", unsupported)
 
 

@@ -10,7 +10,7 @@ from weaklink.harness.base.text import join_truncated
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 
-_TIME_REMEDY = "Increase --max-time, or omit it: the default time begins after the standard test."
+_TIME_REMEDY = "Increase --max-time. Without that option, the standard test runs to its end."
 _Problem = tuple[str, str]  # What a test lacks, and the remedy.
 
 

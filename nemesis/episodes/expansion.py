@@ -112,6 +112,20 @@ def expand_standard_test(
     )
 
 
+def find_standard_episodes(plan: Plan, system: System) -> set[str]:
+    """Return the names of a plan's episodes that have all steps of their standard namesakes."""
+    targets = list_default_targets(system, uses_ranks=can_inspect_nodes(plan, system))
+    planned = {
+        name: [plan.nemesis[index] for index in entries]
+        for name, entries in group_episodes(plan.nemesis)
+    }
+    return {
+        episode.name
+        for episode in list_standard_episodes(system, targets)
+        if planned.get(episode.name) == _make_entries(episode.name, episode.all_steps, targets)
+    }
+
+
 def _prepare(
     episode: StandardEpisode, explain_exclusion: FaultObstacle, explain_unavailable: FaultObstacle
 ) -> tuple[list[ComponentSpec], str]:
@@ -122,7 +136,7 @@ def _prepare(
         if reason := explain_unavailable(fault):
             weakness = f"It lacks the `{fault.name}` faults that prepare it. {reason}"
             return list(episode.faults), weakness
-    return [*episode.preparations, *(episode.prepared_faults or episode.faults)], ""
+    return episode.all_steps, ""
 
 
 def _list_in_order(system: System, targets: Sequence[TargetName]) -> list[StandardEpisode]:

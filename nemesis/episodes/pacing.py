@@ -262,7 +262,10 @@ class EpisodePacer:
                 )
             # The nodes that stopped last may be the only ones that are sure to have all data.
             elif not (yield from self._outages.await_chance(self._nodes_out, quiet_nodes)):
-                result.miss("the remaining nodes did not take over, which this episode allows")
+                result.miss(
+                    "the running nodes accepted no write while the others were down, which is "
+                    "allowed here but tests less"
+                )
         yield gen.sleep(duration)
         self._load.reserve({})
 
@@ -415,7 +418,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss("if the system has snapshots, catching up from one may be untested")
+            result.miss("snapshots were probably not tested, as no node was seen to write one")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""

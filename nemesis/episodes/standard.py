@@ -47,6 +47,11 @@ class StandardEpisode(Struct, frozen=True):
     resembles: tuple[str, ...] = ()
     is_optional: bool = False
 
+    @property
+    def all_steps(self) -> list[ComponentSpec]:
+        """Its preparations, and the faults that follow them."""
+        return [*self.preparations, *(self.prepared_faults or self.faults)]
+
 
 def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
     return ComponentSpec(name, {**options, "duration": duration} if duration else options)

@@ -24,13 +24,16 @@ from weaklink.systems import get_system_traits
 _OWN_SYSTEMS = {PROGRAM: "Your program runs", SERVICES: "Your services run"}
 
 
-def describe_plan(plan: Plan) -> list[str]:
-    """Return the lines that describe a valid plan. No user code is imported."""
+def describe_plan(plan: Plan, *, verbose: bool = False) -> list[str]:
+    """Return the lines that describe a valid plan. No user code is imported.
+
+    With `verbose`, they list the faults of the standard episodes.
+    """
     resolved = ResolvedPlan(plan, imports_plugins=False)
     return [
         *_describe_cluster(resolved),
         _describe_clients(resolved),
-        *_describe_faults(resolved),
+        *_describe_faults(resolved, verbose=verbose),
         *_describe_checks(resolved),
     ]
 
@@ -85,13 +88,13 @@ def _describe_clients(resolved: ResolvedPlan) -> str:
     )
 
 
-def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
+def _describe_faults(resolved: ResolvedPlan, *, verbose: bool) -> Iterator[str]:
     plan = resolved.plan
     if not plan.nemesis:
         yield "No fault is injected."
         return
     if plan.has_episodes:
-        yield from describe_episodes(plan, resolved.valid_system)
+        yield from describe_episodes(plan, resolved.valid_system, verbose=verbose)
         return
     roles = get_system_traits(plan.system.name).role_descriptions
     describer = FaultDescriber(resolved.valid_system, roles, plan.time_limit, plan.nemesis_interval)

@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import EventCoverage
-from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.log import is_verbose
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -21,6 +21,7 @@ from weaklink.harness.cli.layout import format_block, format_exit_counts, format
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.lookup import name_plan_file
 from weaklink.harness.results.repro_command import executable_name, format_accept_command
 from weaklink.harness.results.run_result import RunResult
@@ -45,6 +46,7 @@ from weaklink.harness.search.events import (
 )
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.search.fuzz import fuzz_search
+from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
@@ -76,11 +78,10 @@ def print_event(options: CampaignOptions, event: SearchEvent) -> None:
     match event:
         case SearchNotice(message):
             echo_progress(message)
-        case CampaignStarted(description, seed, has_standard_test) if options.max_time:
+        case CampaignStarted(description, seed, has_standard_test=True) if options.max_time:
+            echo_progress(_format_live_schedule(options, description, seed))
+        case CampaignStarted(description, seed) if options.max_time:
             duration = format_duration(options.max_time)
-            if has_standard_test:
-                relation = " after" if options.has_default_time else ", beginning with"
-                duration += f"{relation} the standard test"
             echo_progress(f"{description}, seeds from {seed}, for {duration}")
         case CampaignStarted(description, seed):
             echo_progress(f"{description}, seed {seed}")
@@ -98,6 +99,18 @@ def print_event(options: CampaignOptions, event: SearchEvent) -> None:
             _print_result(result, options)
 
 
+def _format_live_schedule(options: CampaignOptions, description: str, seed: int) -> str:
+    """Format what a search that begins with the standard test runs, and how long it may take."""
+    scope = "more" if options.has_default_time else "in all"
+    overtime = min(options.max_time, MAX_SHRINK_TIME_S[DriverMode.LIVE] * SECOND)
+    return (
+        f"running the standard test, and then plans {description} (seeds from {seed}), "
+        f"for {format_duration(options.max_time)} {scope}\n"
+        "  The last run may end after that time, and shrinking a failure may add up to "
+        f"{format_duration(overtime)}."
+    )
+
+
 def _format_progress(progress: CampaignProgress) -> str:
     parts = []
     if progress.exit_codes:
@@ -105,7 +118,7 @@ def _format_progress(progress: CampaignProgress) -> str:
     if progress.episode_rate:
         parts.append(progress.episode_rate.describe())
     if progress.episode:
-        parts.append(f"now {sanitize_line(progress.episode)}")
+        parts.append(f"now running {sanitize_line(progress.episode)}")
     return "; ".join(parts)
 
 

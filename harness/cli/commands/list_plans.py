@@ -183,5 +183,5 @@ def _print_explanation(cells: Sequence[Plan]) -> None:
             f"  {format_cell(cell.cell_labels)}{_format_expectations(cell)}" for cell in cells
         ]
         lines += ["", "The first combination (select another with --set):"]
-    lines += [*describe_plan(plan), ""]
+    lines += [*describe_plan(plan, verbose=is_verbose()), ""]
     echo(strip_control_chars("\n".join(lines)))

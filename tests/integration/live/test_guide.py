@@ -122,8 +122,10 @@ def test_reader_finds_and_repairs_three_bugs() -> None:
     assert "3 findings" in printed
     for episode, cell in BUGS.items():
         assert cell in find_row(printed, episode)
-    for episode in ("no-faults", "crash-all"):  # The guide reasons from these rows.
-        assert find_row(printed, episode).split()[1:3] == ["ok", "ok"]
+    # The guide reasons from these cells. The stale read may also show in `crash-all`.
+    assert find_row(printed, "no-faults").split()[1:3] == ["ok", "ok"]
+    _, _, writes_kept, *_ = re.split(" {2,}", find_row(printed, "crash-all").strip())
+    assert writes_kept == "ok"
 
     again = find_command("--episode").line
     assert again in printed

@@ -83,7 +83,7 @@ def test_followers_recover_from_their_torn_writes_on_healthy_disks() -> None:
     history = run("standard", "torn-write-all", rate=30)
     *slow_disks, tear = find_fault_intervals(history)[:3]
     assert all(slow.end <= tear.end for slow in slow_disks)
-    assert "take over" not in str(find_episodes(history)[0].outcome.missed_effects)
+    assert "accepted no write" not in str(find_episodes(history)[0].outcome.missed_effects)
 
 
 def test_manager_restarts_while_a_replica_is_out() -> None:

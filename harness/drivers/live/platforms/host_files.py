@@ -18,7 +18,7 @@ from weaklink.harness.base.crash_log_parser import (
     find_crash_stack,
     find_fatal_error,
     find_go_signal,
-    shorten_stack_traces,
+    select_log_tail,
     skip_stack_dumps,
 )
 from weaklink.harness.base.errors import truncate_middle
@@ -35,7 +35,7 @@ def read_tail(path: str, max_lines: int = 8) -> str:
             text = file.read(SEARCHED_BYTES).decode(errors="replace")
     except OSError as error:
         return f"(cannot be read: {error.strerror})"
-    lines = shorten_stack_traces(skip_stack_dumps(text).splitlines())[-max_lines:]
+    lines = select_log_tail(skip_stack_dumps(text).splitlines(), max_lines)
     return "\n  ".join(["", *map(truncate_middle, lines)]) if lines else "(empty)"
 
 

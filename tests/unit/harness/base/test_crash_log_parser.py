@@ -8,7 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.crash_log_parser import find_fatal_error, shorten_stack_traces
+from weaklink.harness.base.crash_log_parser import (
+    find_fatal_error,
+    select_log_tail,
+    shorten_stack_traces,
+)
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.drivers.live.platforms.host_files import inspect_log
@@ -106,6 +110,13 @@ asyncio.run(main())
 def test_uncaught_python_exception_is_identified(program: str, expected: str) -> None:
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert find_fatal_error(result.stderr) == expected
+
+
+@pytest.mark.parametrize(("max_lines", "kept"), [(1, 1), (3, 1), (4, 4), (5, 4), (6, 4), (7, 7)])
+def test_tail_does_not_begin_within_a_frame(max_lines: int, kept: int) -> None:
+    frame = ['  File "/srv/store.py", line 53, in load', "    x = load(line)", "        ^^^^^^^^^^"]
+    lines = ["Traceback (most recent call last):", *frame, *frame, "ValueError: bad"]
+    assert select_log_tail(lines, max_lines) == lines[-kept:]
 
 
 @pytest.mark.parametrize("has_own_frame", [True, False])

@@ -173,6 +173,14 @@ def test_default_time_begins_after_the_standard_test(search: Any) -> None:
     assert sum(plan.time_limit for plan in drawn) >= 60 * SECOND
     assert result.passed
     assert result.episode_rate.count == 20 * len(result.runs)
+    assert "not tested: generated plans" not in result.summary
+
+
+@pytest.mark.slow
+def test_search_says_that_the_standard_test_took_all_its_time(search: Any) -> None:
+    (_,), result = search(f"{STANDARD_TIME // SECOND}s")
+    assert result.passed
+    assert result.untested[0].startswith("not tested: generated plans. ")
 
 
 @pytest.mark.slow

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import build_plan, load_plan
 from weaklink.harness.build.describe.plan_description import describe_plan
@@ -17,6 +18,7 @@ from weaklink.harness.run.series import select_episodes
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_declared_name, get_fault_type
 from weaklink.nemesis.episodes.standard import list_standard_episodes
+from weaklink.nemesis.episodes.summaries import EPISODE_SUMMARIES
 from weaklink.nemesis.episodes.visits import (
     group_episodes,
     keep_visits,
@@ -265,6 +267,21 @@ def test_explanation_names_every_episode() -> None:
     plan = load(PROGRAM, excluded_episodes={"pause": "No reason."})
     text = "\n".join(describe_plan(plan))
     assert all(name in text for name in (*list_faults(plan), "No reason."))
+
+
+def test_explanation_has_a_sentence_only_for_an_unchanged_standard_episode() -> None:
+    sentence = EPISODE_SUMMARIES["crash"]
+    assert sentence in "\n".join(describe_plan(load(PROGRAM)))
+    namesake = load(PROGRAM, nemesis=[{"episode": "crash", "fault": "kill"}])
+    for lines in (describe_plan(namesake), describe_plan(load(PROGRAM), verbose=True)):
+        (line,) = (line for line in lines if line.startswith("  crash "))
+        assert " kill" in line and sentence not in line
+
+
+def test_manual_describes_each_episode_in_the_same_words() -> None:
+    manual = (ROOT / "docs/standard-test.md").read_text()
+    for name, sentence in EPISODE_SUMMARIES.items():
+        assert f"| `{name}` | {sentence}" in manual
 
 
 def test_search_draws_its_own_faults_in_place_of_episodes() -> None:
