@@ -41,7 +41,10 @@ from weaklink.harness.results.circumstances import NO_EPISODE, Occurrences
 from weaklink.harness.results.program_build import ProgramBuild
 
 _CELL_SEPARATOR = " for the cell "
-_HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
+_HEADER = (
+    "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
+    "# `seen` counts where each occurred, so that Weaklink can tell it from a new bug.\n"
+)
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
 

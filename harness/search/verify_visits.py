@@ -65,6 +65,7 @@ class FindingCheck(Struct):
         passed_visits: How many have passed.
         passed_clusters: On how many clusters.
         inconclusive: The number of clusters on which no visit counted as a pass.
+        has_test_passed: Whether the whole test then had no finding at all.
         verdict: None while it is open.
     """
 
@@ -75,6 +76,7 @@ class FindingCheck(Struct):
     passed_visits: int = 0
     passed_clusters: int = 0
     inconclusive: int = 0
+    has_test_passed: bool = False
     verdict: FixVerdict | None = None
 
     @property
@@ -392,6 +394,7 @@ class _VisitSource(CaseSource[VisitsResult]):
                 check.verdict = FixVerdict.OTHER_FAILURE
             elif result.exit_code == EXIT_OK or self._has_covered(result, check.finding):
                 check.verdict = FixVerdict.FIXED
+                check.has_test_passed = result.exit_code == EXIT_OK
             elif is_last_attempt:
                 check.verdict = FixVerdict.NO_VERDICTS
 

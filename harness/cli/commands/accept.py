@@ -43,8 +43,8 @@ def finish_update(
         _print_update(widen_acceptances(find_searched_path(name), texts))
     elif any(may_spread(entry.seen) for entry in entries):
         echo(
-            "Some episodes showed a failure only once, so a later search will probably show it in "
-            "another\nepisode, and fail. To accept it there too, repeat this command with "
+            "This accepts the failures only in the episodes listed above. If the same bug shows in "
+            "another\nepisode, the search fails again. To prevent that, repeat this command with "
             "--all-episodes."
         )
 

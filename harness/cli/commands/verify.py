@@ -273,9 +273,10 @@ def _explain_check(
     rate = describe_rate(check)
     match check.verdict:
         case FixVerdict.FIXED:
+            outcome = "passed too" if check.has_test_passed else "had only other findings"
             return {
                 "Before": f"recurred in {rate}",
-                "Now": f"{describe_passes(check)}; the whole test did not show it either",
+                "Now": f"{describe_passes(check)}; the whole test {outcome}",
             }
         case FixVerdict.STILL_FAILING if check.passed_visits:
             visits = pluralize(check.passed_visits, "passing visit")

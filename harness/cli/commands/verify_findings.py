@@ -64,8 +64,8 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
         return
     limit = format_estimate(choose_repeat_time_s(test))
     echo_progress(
-        "\nMeasuring how often each finding recurs, so that you can verify a fix. This may take\n"
-        f"{limit}. Do not change the program meanwhile. Ctrl-C skips this step.",
+        "\nMeasuring how often each finding recurs, so that you can verify a fix. This takes\n"
+        f"at most {limit}. Do not change the program meanwhile. Ctrl-C skips this step.",
         err=not prints_result,
     )
     with suppress(KeyboardInterrupt):
@@ -76,15 +76,19 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
 
 def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     checks = list_checks(test)
+    command = format_verify_command(run_dir)
+    measured = [check for check in checks if check.visit.counts.row.decided]
     rates = [
         f"finding {check.number} in {describe_rate(check)} of {check.visit.label}"
-        for check in checks
+        for check in measured
     ]
     fields = {"Recurred": sanitize_line(", ".join(rates))}
+    if len(measured) < len(checks):
+        return fields | {"Verify": f"{command}  # once now to finish measuring, and after the fix"}
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
     if quick := _list_open(checks):
         estimate = format_estimate(estimate_time_s(test, quick))
-        fields["Verify"] = f"{format_verify_command(run_dir)}  # after the fix; takes {estimate}"
+        fields["Verify"] = f"{command}  # after the fix; takes {estimate}"
     for check in checks:
         if check.verdict:
             fields[f"Finding {check.number}"] = _describe_obstacle(test, check)
@@ -96,12 +100,10 @@ def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
     if check.verdict is FixVerdict.TOO_LONG:
         estimate = format_estimate(estimate_time_s(test, [check]))
         return f"`verify` needs a longer --max-time for it, because it alone takes {estimate}"
-    if not check.visit.counts.row.decided:
-        return "not measured; run `verify` once before the fix"
     if check.finding.verdict is not Verdict.INVALID:
-        return "too rare for `verify`"
+        return "too rare for `verify` to confirm a fix"
     command = format_shrink_command(check.visit.run_dir)
-    return f"too rare for `verify`, unless you run `{command}` before the fix"
+    return f"too rare for `verify`; before the fix, `{command}` may make it more frequent"
 
 
 def describe_rate(check: FindingCheck) -> str:
@@ -148,7 +150,7 @@ def _print_goal(progress: VisitsProgress) -> None:
         )
         echo_progress(sanitize_line(goal))
     estimate = format_estimate(progress.time_left_s)
-    echo_progress(f"The whole test then runs once more. All that takes {estimate}")
+    echo_progress(f"The whole test then runs once more. All that may take {estimate}")
 
 
 def _describe_progress(progress: VisitsProgress) -> str:
