@@ -115,8 +115,8 @@ class _SavedCounts(Struct, frozen=True):
 
 
 def _name_failure(finding: EpisodeFinding) -> str:
-    """Return the signature with the symptom, in which alone two findings may differ."""
-    return f"{finding.signature} ({finding.symptom.name})"
+    """Return the signature with what else two findings of one test may differ in."""
+    return f"{finding.signature} ({finding.symptom.name}, {finding.disturbance})"
 
 
 def load_visit_counts(run_dir: Path) -> list[VisitCounts]:

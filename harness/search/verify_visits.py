@@ -389,12 +389,13 @@ class _VisitSource(CaseSource[VisitsResult]):
 
     def _assess_test(self, plan: Plan, result: RunResult) -> None:
         is_last_attempt = plan.seed == self._test_plan.seed + MAX_TEST_ATTEMPTS - 1
+        for check in self._checks:
+            check.has_test_passed = result.exit_code == EXIT_OK
         for check in self._open_checks:
             if self._has_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
             elif result.exit_code == EXIT_OK or self._has_covered(result, check.finding):
                 check.verdict = FixVerdict.FIXED
-                check.has_test_passed = result.exit_code == EXIT_OK
             elif is_last_attempt:
                 check.verdict = FixVerdict.NO_VERDICTS
 

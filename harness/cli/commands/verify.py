@@ -166,6 +166,8 @@ def _verify_findings(test: FailedTest, options: CampaignOptions, recurred: set[i
     exit_codes = []
     for check in result.checks:
         fields = _explain_check(test, check, options)
+        if check.has_test_passed and check.verdict is not FixVerdict.FIXED:
+            fields["So far"] = "the whole test has passed once"
         if check is result.checks[-1]:
             fields["Build"] = _describe_build(result.build, test.build)
         title = f"{check.number}. {check.finding.symptom.name} in {check.visit.label}"

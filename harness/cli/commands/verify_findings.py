@@ -99,7 +99,7 @@ def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
     """Say why `verify` will not decide on a finding, and what the user can do before the fix."""
     if check.verdict is FixVerdict.TOO_LONG:
         estimate = format_estimate(estimate_time_s(test, [check]))
-        return f"`verify` needs a longer --max-time for it, because it alone takes {estimate}"
+        return f"`verify` skips it unless you raise --max-time, because it needs {estimate}"
     if check.finding.verdict is not Verdict.INVALID:
         return "too rare for `verify` to confirm a fix"
     command = format_shrink_command(check.visit.run_dir)

@@ -281,6 +281,7 @@ def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: P
     project.edit(in_episodes())
     assert project.verify() == EXIT_CANNOT_TELL
     assert project.list_verdicts() == ["FIXED", "CANNOT TELL"]
+    assert "the whole test has passed once" in project.output
 
 
 def test_what_cannot_finish_does_not_start(project: Project) -> None:
