@@ -181,7 +181,7 @@ def test_shell_shares_its_tree_with_other_clients() -> None:
             session.call(Create(register_path("wire"), b"bytes\xff", OPEN_ACL_UNSAFE, 0))
         output, _ = shell.communicate("partition clients\nread wire\nnodes\nheal\n")
     assert shell.returncode == 0
-    assert "[clients] | [n1]" in output
+    assert "clients are cut off from n1" in output
     assert r"bytes\xff" in output
 
 
