@@ -222,10 +222,7 @@ def _describe_skipped_faults(plan: Plan, outcome: EpisodeEnd) -> str:
     """Return the remark for a visit that lacks a fault which the plan demands."""
     kinds = dict(zip(list_package_names(plan), (fault.name for fault in plan.nemesis), strict=True))
     names = dict.fromkeys(f"`{kinds.get(package, package)}`" for package in outcome.skipped_faults)
-    return (
-        f"this row is not a pass, because {join_with_conjunction(list(names), 'and')} "
-        "could not be injected"
-    )
+    return f"incomplete, because {join_with_conjunction(list(names), 'and')} could not be injected"
 
 
 def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:

@@ -65,6 +65,7 @@ class FindingCheck(Struct):
         passed_visits: How many have passed.
         passed_clusters: On how many clusters.
         inconclusive: The number of clusters on which no visit counted as a pass.
+        spent_s: How long all its clusters took.
         has_test_passed: Whether the whole test then had no finding at all.
         verdict: None while it is open.
     """
@@ -76,6 +77,7 @@ class FindingCheck(Struct):
     passed_visits: int = 0
     passed_clusters: int = 0
     inconclusive: int = 0
+    spent_s: float = 0
     has_test_passed: bool = False
     verdict: FixVerdict | None = None
 
@@ -97,8 +99,14 @@ class FindingCheck(Struct):
         return visits, max(clusters, min(1, visits))
 
     def estimate_s(self) -> float:
-        """Return how long the missing visits take, at the pace of the build that failed."""
-        return self.visit.counts.times.estimate_s(*self.missing)
+        """Return how long the missing visits take, at first at the pace of the build that failed.
+
+        They may be much slower now, if another finding ends each cluster after one visit.
+        """
+        visits, clusters = self.missing
+        if self.passed_visits:
+            return visits * self.spent_s / self.passed_visits
+        return self.visit.counts.times.estimate_s(visits, clusters)
 
 
 class VisitsProgress(SearchEvent, frozen=True):
@@ -362,6 +370,7 @@ class _VisitSource(CaseSource[VisitsResult]):
         for check in repetition.checks:
             if check.verdict:
                 continue
+            check.spent_s += result.duration_s
             if self._has_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
             elif passed := self._count_passes(result, check.finding):

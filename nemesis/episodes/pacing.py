@@ -262,10 +262,7 @@ class EpisodePacer:
                 )
             # The nodes that stopped last may be the only ones that are sure to have all data.
             elif not (yield from self._outages.await_chance(self._nodes_out, quiet_nodes)):
-                result.miss(
-                    "the running nodes accepted no write while the others were down, which is "
-                    "allowed here but tests less"
-                )
+                result.miss("no write was accepted between the faults, so none was tested there")
         yield gen.sleep(duration)
         self._load.reserve({})
 

@@ -73,8 +73,8 @@ def _describe_age(proof: ProofBuilder, loss: KeyLoss, write: Call, older: Call |
     """Return a clause that says why the first witness's value is older than `write`."""
     if older:
         return (
-            f"which {proof.name(older)} shows to have been there before {proof.name(write)} "
-            "began, and which no client can have stored since"
+            f"which is older than {proof.name(write)}: {proof.name(older)} had that value before "
+            f"{proof.name(write)} began, and no client can have stored it again"
         )
     if replaces_value(loss.updates[0], loss.witnesses[0].result):
         return f"which {proof.name(write)} replaced, and which no client can have stored since"

@@ -84,7 +84,7 @@ def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     ]
     fields = {"Recurred": sanitize_line(", ".join(rates))}
     if len(measured) < len(checks):
-        return fields | {"Verify": f"{command}  # once now to finish measuring, and after the fix"}
+        return fields | {"Verify": f"{command}  # run this before the fix too, to finish measuring"}
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
     if quick := _list_open(checks):
         estimate = format_estimate(estimate_time_s(test, quick))
@@ -131,6 +131,8 @@ class VisitsPrinter:
         if isinstance(event, VisitsProgress):
             if self._progress is None:
                 _print_goal(event)
+            else:
+                _print_recurrences(self._progress, event)
             self._progress = event
         elif isinstance(event, CampaignProgress) and self._progress:
             if sys.stderr.isatty() or self._timer.restart_if_due():
@@ -153,10 +155,24 @@ def _print_goal(progress: VisitsProgress) -> None:
     echo_progress(f"The whole test then runs once more. All that may take {estimate}")
 
 
+def _print_recurrences(before: VisitsProgress, now: VisitsProgress) -> None:
+    """Name the findings that have just occurred again, if others keep the search going."""
+    for earlier, check in zip(before.checks, now.checks, strict=True):
+        is_new = check.verdict is FixVerdict.STILL_FAILING and earlier.verdict is not check.verdict
+        if is_new and _list_open(now.checks):
+            name = check.finding.symptom.name
+            echo_progress(sanitize_line(f"Finding {check.number} ({name}) is not fixed"))
+
+
+def _describe_missing(check: FindingCheck) -> str:
+    if check.passed_visits < check.needed_visits:
+        return f"{check.passed_visits:,} of {check.needed_visits:,} visits have passed"
+    return f"{check.passed_clusters} of {check.needed_clusters} clusters have passed"
+
+
 def _describe_progress(progress: VisitsProgress) -> str:
     parts = [
-        f"finding {check.number}: passed {check.passed_visits:,} of {check.needed_visits:,} "
-        f"visits, on {check.passed_clusters} of {check.needed_clusters} clusters"
+        f"finding {check.number}: {_describe_missing(check)}"
         for check in _list_open(progress.checks)
         if any(check.missing)
     ]

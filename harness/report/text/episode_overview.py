@@ -136,7 +136,7 @@ def build_overview(table: EpisodeTable, run_dir: Path | None) -> EpisodeOverview
 def describe_scope(table: EpisodeTable) -> str:
     """Return which part of a test the rest of a run's report describes, or "" if all of it."""
     if table.main_run:
-        return "This run is one cluster of a test that used several."
+        return "The test started a fresh cluster after each failure. This report covers only one."
     if len(table.runs) > 1:
         return (
             f"The test used {len(table.runs):,} clusters, and saved each as a separate run. The "

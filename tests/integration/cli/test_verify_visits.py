@@ -253,6 +253,7 @@ def test_each_finding_gets_a_verdict(project: Project) -> None:
     assert project.verify() == EXIT_FAILED
     assert project.list_verdicts() == ["NOT FIXED", "FIXED"]
     assert "the whole test had only other findings" in project.output
+    assert project.output.count("Finding 1 (stale read) is not fixed") == 1
 
     test = load_failed_test(LATEST)
     assert test and project.verify(run=str(test.visits[1].run_dir)) == EXIT_OK
