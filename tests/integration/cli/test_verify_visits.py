@@ -83,6 +83,7 @@ class Project:
                 results["data"] = CheckResult.invalid(Finding(self._code, "a bug"))
             return suite, results
 
+        monkeypatch.setattr("weaklink.harness.search.failed_visits.MIN_REPEAT_TIME_S", 10**6)
         monkeypatch.setattr(EpisodeStage, "_run_visit", visit_and_fail)
         monkeypatch.setattr("weaklink.harness.run.run_plan.start_checks", check)
         monkeypatch.setattr("weaklink.harness.run.run_plan.identify_build", identify_build)
