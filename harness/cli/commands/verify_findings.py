@@ -11,7 +11,7 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.text import pluralize, sanitize_line
-from weaklink.harness.cli.definitions.searching import DEFAULT_VERIFY_MINUTES
+from weaklink.harness.cli.definitions.shared import DEFAULT_VERIFY_MINUTES
 from weaklink.harness.cli.layout import format_fields, print_indented
 from weaklink.harness.cli.progress import LineTimer, show_activity
 from weaklink.harness.cli.terminal import echo_progress

@@ -8,6 +8,7 @@ import click
 
 from weaklink.harness.cli.completion import complete_plan
 from weaklink.harness.cli.definitions.shared import (
+    DEFAULT_VERIFY_MINUTES,
     accept_gap_option,
     dask_scheduler_option,
     define_command,
@@ -28,8 +29,6 @@ from weaklink.harness.cli.definitions.shared import (
 )
 from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.reported_command import ReportedCommand
-
-DEFAULT_VERIFY_MINUTES = 30
 
 fail_fast_option = click.option(
     "--fail-fast", is_flag=True, help="Stop after the first failure, without shrinking it."

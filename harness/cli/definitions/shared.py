@@ -15,6 +15,7 @@ from weaklink.harness.cli.global_options import quiet_option, verbose_option
 from weaklink.harness.cli.help_format import CommandWithExamples, argument
 
 DEFAULT_RESULTS_DIR = Path("results")
+DEFAULT_VERIFY_MINUTES = 30
 CONTEXT_SETTINGS = {
     "help_option_names": ["-h", "--help"],
     "max_content_width": 100,
