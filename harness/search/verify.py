@@ -141,7 +141,7 @@ class SavedFailure(Struct, frozen=True):
     duration_s: float
 
     @property
-    def is_shrunk(self) -> bool:
+    def has_measured_shrunk_plan(self) -> bool:
         """Whether `plan_file` is a shrunk plan that has failed more than once."""
         return self.plan_file.name == SHRUNK_PLAN_FILE and self.rate.failed > 1
 

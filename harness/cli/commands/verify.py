@@ -124,10 +124,11 @@ def _verify_quickest(
     if test is None:
         assert failure is not None
         return _print_plan_result(failure, _verify_plan(failure, options), options)
-    recurred = set() if failure and failure.is_shrunk else _complete_counts(test, options)
+    has_shrunk_plan = failure is not None and failure.has_measured_shrunk_plan
+    recurred = set() if has_shrunk_plan else _complete_counts(test, options)
     if failure and not (recurred or prefers_visits(test, failure)):
         result = _verify_plan(failure, options)
-        if result.verdict is not FixVerdict.TOO_LONG or failure.is_shrunk:
+        if result.verdict is not FixVerdict.TOO_LONG or has_shrunk_plan:
             return _print_plan_result(failure, result, options)
     return _verify_findings(test, options, recurred)
 
