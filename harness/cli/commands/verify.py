@@ -18,6 +18,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
 )
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.cli import summary
@@ -107,7 +108,8 @@ def _add_edited_system(run_dir: Path, options: CampaignOptions) -> CampaignOptio
     """Return the options with the `system` of the run's plan file, if the user has changed that."""
     try:
         edited = find_edited_system(run_dir)
-    except UserError:  # An old commit may have an invalid file, and the saved plan needs none.
+    except UserError as error:  # An old commit may have an invalid file, which must not abort.
+        log_warning(f"the saved plan is used unchanged, because of this error: {error}")
         return options
     if edited is None:
         return options
