@@ -109,6 +109,7 @@ class FixVerdict(StrEnum):
     MACHINE_ERROR = "machine-error"
     NO_VERDICTS = "no-verdicts"
     TOO_FEW_RUNS = "too-few-runs"
+    INTERRUPTED = "interrupted"
     TOO_LONG = "too-long"  # It could not finish within its time, so it did not try.
     NOT_MEASURED = "not-measured"  # The visit of a finding has never shown it again.
 

@@ -65,6 +65,7 @@ class FindingCheck(Struct):
         passed_visits: How many have passed.
         passed_clusters: On how many clusters.
         inconclusive: The number of clusters on which no visit counted as a pass.
+        cut_short: The number of clusters that another known finding has ended.
         spent_s: How long all its clusters took.
         has_test_passed: Whether the whole test then had no finding at all.
         verdict: None while it is open.
@@ -77,6 +78,7 @@ class FindingCheck(Struct):
     passed_visits: int = 0
     passed_clusters: int = 0
     inconclusive: int = 0
+    cut_short: int = 0
     spent_s: float = 0
     has_test_passed: bool = False
     verdict: FixVerdict | None = None
@@ -195,6 +197,17 @@ def verify_visits(
     """
     options = isolate_results(options)
     return Campaign(_VisitSource(test, options, scope, recurred), options).run()
+
+
+def mark_interrupted(result: VisitsResult) -> VisitsResult:
+    """Return the partial result of a search that lacks runs because of Ctrl-C, and not of time."""
+    checks = [
+        replace(check, verdict=FixVerdict.INTERRUPTED)
+        if check.verdict is FixVerdict.TOO_FEW_RUNS
+        else check
+        for check in result.checks
+    ]
+    return replace(result, checks=checks)
 
 
 def _restore_test_plan(test: FailedTest, overrides: PlanOverrides) -> Plan:
@@ -371,6 +384,8 @@ class _VisitSource(CaseSource[VisitsResult]):
             if check.verdict:
                 continue
             check.spent_s += result.duration_s
+            if self._has_only_known_findings(result):
+                check.cut_short += 1
             if self._has_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
             elif passed := self._count_passes(result, check.finding):

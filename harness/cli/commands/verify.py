@@ -56,6 +56,7 @@ from weaklink.harness.search.verify_visits import (
     FindingCheck,
     VisitsResult,
     estimate_time_s,
+    mark_interrupted,
     prefers_visits,
     verify_visits,
 )
@@ -163,14 +164,24 @@ def _verify_findings(test: FailedTest, options: CampaignOptions, recurred: set[i
     """Print a verdict for each finding of a test, and return the exit code of them all."""
     scope = next(filter(None, map(find_run_scope, test.run_dirs)), None)
     search = verify_visits(test, options, scope, recurred)
-    result: VisitsResult = run_search(search, VisitsPrinter().print_event)
+    printer = VisitsPrinter()
+    try:
+        result: VisitsResult = run_search(search, printer.print_event)
+    except KeyboardInterrupt:
+        if printer.result:
+            _print_findings(test, mark_interrupted(printer.result), options)
+        raise
+    return _print_findings(test, result, options)
+
+
+def _print_findings(test: FailedTest, result: VisitsResult, options: CampaignOptions) -> int:
     for plan, outcome in result.deciding_runs:
         summary.print_run_summary(outcome, plan, more_follows=True)
     exit_codes = []
     for check in result.checks:
         fields = _explain_check(test, check, options)
         if check.has_test_passed and check.verdict is not FixVerdict.FIXED:
-            fields["So far"] = "the whole test has passed once"
+            fields["So far"] = "the test that failed has now passed once"
         if check is result.checks[-1]:
             fields["Build"] = _describe_build(result.build, test.build)
         title = f"{check.number}. {check.finding.symptom.name} in {check.visit.label}"
@@ -199,7 +210,9 @@ def _get_exit_code(verdict: FixVerdict | None) -> int:
 
 def _describe_build(build: ProgramBuild, failed_build: ProgramBuild) -> str:
     if build.has_same_programs(failed_build):
-        return f"{build} (the programs of the run that failed)"
+        return f"{build}; the code has not changed since the failure"
+    if build.has_other_programs(failed_build):
+        return f"{build}; the code has changed since the failure"
     return str(build)
 
 
@@ -278,10 +291,10 @@ def _explain_check(
     rate = describe_rate(check)
     match check.verdict:
         case FixVerdict.FIXED:
-            outcome = "passed too" if check.has_test_passed else "had only other findings"
+            outcome = "now passes" if check.has_test_passed else "now has only other findings"
             return {
                 "Before": f"recurred in {rate}",
-                "Now": f"{describe_passes(check)}; the whole test {outcome}",
+                "Now": f"{describe_passes(check)}; the test that failed {outcome}",
             }
         case FixVerdict.STILL_FAILING if check.passed_visits:
             visits = pluralize(check.passed_visits, "passing visit")
@@ -326,6 +339,8 @@ def _explain_interruption(
             reason = "the run above has another failure, which may hide this one or share its cause"
         case FixVerdict.NO_VERDICTS:
             reason = "too many runs neither passed nor showed this failure, like the one above"
+        case FixVerdict.INTERRUPTED:
+            reason = "the command was interrupted"
         case _:
             reason = f"--max-time ({format_duration(options.max_time)}) was too short"
     return {"Reason": reason, "So far": evidence}

@@ -17,7 +17,7 @@ from weaklink.harness.cli.progress import LineTimer, show_activity
 from weaklink.harness.cli.terminal import echo_progress
 from weaklink.harness.report.text.estimates import format_confidence, format_estimate
 from weaklink.harness.results.repro_command import format_shrink_command, format_verify_command
-from weaklink.harness.search.events import CampaignProgress, SearchEvent
+from weaklink.harness.search.events import CampaignProgress, SearchEvent, SearchFinished
 from weaklink.harness.search.failed_visits import (
     FailedTest,
     FailedVisit,
@@ -29,6 +29,7 @@ from weaklink.harness.search.verify import FixVerdict
 from weaklink.harness.search.verify_visits import (
     FindingCheck,
     VisitsProgress,
+    VisitsResult,
     estimate_time_s,
     list_checks,
     omit_slow_findings,
@@ -64,8 +65,9 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
         return
     limit = format_estimate(choose_repeat_time_s(test))
     echo_progress(
-        "\nMeasuring how often each finding recurs, so that you can verify a fix. This takes\n"
-        f"at most {limit}. Do not change the program meanwhile. Ctrl-C skips this step.",
+        "\nThe test is over. `weaklink verify` needs to know how often each finding recurs, so\n"
+        f"that is now measured, for {limit} or less. Do not change the program meanwhile.\n"
+        "Ctrl-C skips this step.",
         err=not prints_result,
     )
     with suppress(KeyboardInterrupt):
@@ -82,7 +84,7 @@ def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
         f"finding {check.number} in {describe_rate(check)} of {check.visit.label}"
         for check in measured
     ]
-    fields = {"Recurred": sanitize_line(", ".join(rates))}
+    fields = {"Recurred": sanitize_line("; ".join(rates))}
     if len(measured) < len(checks):
         return fields | {"Verify": f"{command}  # run this before the fix too, to finish measuring"}
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
@@ -120,9 +122,14 @@ def describe_passes(check: FindingCheck) -> str:
 
 
 class VisitsPrinter:
-    """Prints what is needed, and then the progress: every few seconds, or each minute in a pipe."""
+    """Prints what is needed, and then the progress: every few seconds, or each minute in a pipe.
+
+    Attributes:
+        result: The result once the search has ended, which an interrupt may have left partial.
+    """
 
     def __init__(self) -> None:
+        self.result: VisitsResult | None = None
         self._timer = LineTimer()
         self._progress: VisitsProgress | None = None
 
@@ -133,7 +140,10 @@ class VisitsPrinter:
                 _print_goal(event)
             else:
                 _print_recurrences(self._progress, event)
+                _print_slowdowns(self._progress, event)
             self._progress = event
+        elif isinstance(event, SearchFinished):
+            self.result = event.result
         elif isinstance(event, CampaignProgress) and self._progress:
             if sys.stderr.isatty() or self._timer.restart_if_due():
                 echo_progress(_describe_progress(self._progress), err=True)
@@ -152,7 +162,7 @@ def _print_goal(progress: VisitsProgress) -> None:
         )
         echo_progress(sanitize_line(goal))
     estimate = format_estimate(progress.time_left_s)
-    echo_progress(f"The whole test then runs once more. All that may take {estimate}")
+    echo_progress(f"Then the test that failed runs once more. In all, this takes {estimate}")
 
 
 def _print_recurrences(before: VisitsProgress, now: VisitsProgress) -> None:
@@ -162,6 +172,16 @@ def _print_recurrences(before: VisitsProgress, now: VisitsProgress) -> None:
         if is_new and _list_open(now.checks):
             name = check.finding.symptom.name
             echo_progress(sanitize_line(f"Finding {check.number} ({name}) is not fixed"))
+
+
+def _print_slowdowns(before: VisitsProgress, now: VisitsProgress) -> None:
+    """Name the findings whose clusters another finding has just ended for the second time."""
+    for earlier, check in zip(before.checks, now.checks, strict=True):
+        if check.verdict is None and earlier.cut_short == 1 and check.cut_short == 2:
+            echo_progress(
+                f"The visits for finding {check.number} are slow, because another finding keeps "
+                "occurring, and the cluster is then replaced. Fixing that one first saves time"
+            )
 
 
 def _describe_missing(check: FindingCheck) -> str:
@@ -177,5 +197,5 @@ def _describe_progress(progress: VisitsProgress) -> str:
         if any(check.missing)
     ]
     if not parts:
-        return "the visits have passed; running the whole test"
+        return "the visits have passed; repeating the test that failed"
     return f"{'; '.join(parts)}; {format_estimate(progress.time_left_s)} left"

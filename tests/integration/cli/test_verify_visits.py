@@ -16,6 +16,7 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.exit_codes import (
     EXIT_CANNOT_TELL,
     EXIT_FAILED,
+    EXIT_INTERRUPTED,
     EXIT_OK,
     EXIT_UNKNOWN,
     EXIT_USAGE,
@@ -253,7 +254,7 @@ def test_each_finding_gets_a_verdict(project: Project) -> None:
     project.edit(in_episodes(first=STALE))
     assert project.verify() == EXIT_FAILED
     assert project.list_verdicts() == ["NOT FIXED", "FIXED"]
-    assert "the whole test had only other findings" in project.output
+    assert "now has only other findings" in project.output
     assert project.output.count("Finding 1 (stale read) is not fixed") == 1
 
     test = load_failed_test(LATEST)
@@ -269,6 +270,31 @@ def test_visit_with_a_known_finding_counts_only_if_it_cannot_hide_the_other(
     project.edit(in_episodes(first=known, third=known))
     assert project.verify() == EXIT_FAILED
     assert project.list_verdicts() == ["NOT FIXED", verdict]
+    assert project.output.count("The visits for finding 2 are slow") == 1
+
+
+def test_interrupt_prints_the_verdicts_and_the_evidence_so_far(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        if len(project.clusters) == 4:
+            raise KeyboardInterrupt
+        return STALE if episode == "first" else ""
+
+    project.fail(in_episodes(first=STALE, third=DUPLICATE))
+    project.edit(bug)
+    assert project.verify() == EXIT_INTERRUPTED
+    assert project.list_verdicts() == ["NOT FIXED", "CANNOT TELL"]
+    assert "was interrupted" in project.output and "on 2 clusters passed" in project.output
+    assert "are slow" not in project.output
+
+
+def test_invalid_plan_file_gets_a_warning_and_the_saved_plan_is_used(
+    project: Project, caplog: pytest.LogCaptureFixture
+) -> None:
+    project.fail(in_episodes(second=STALE))
+    project.edit(in_episodes())
+    Path("a.yaml").write_text("system: [")
+    assert project.verify() == EXIT_OK
+    assert "the saved plan is used unchanged" in caplog.text
 
 
 def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: Project) -> None:
@@ -283,7 +309,7 @@ def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: P
     project.edit(in_episodes())
     assert project.verify() == EXIT_CANNOT_TELL
     assert project.list_verdicts() == ["FIXED", "CANNOT TELL"]
-    assert "the whole test has passed once" in project.output
+    assert "has now passed once" in project.output
 
 
 def test_what_cannot_finish_does_not_start(project: Project) -> None:
@@ -337,7 +363,7 @@ def test_interrupt_of_the_repetitions_keeps_the_verdict_and_the_counts(
 
     project.edit(bug)
     assert main(["run", "a.yaml", "--junit-xml", "junit.xml"]) == EXIT_FAILED
-    summary, _, rest = capsys.readouterr().out.partition("Measuring how often")
+    summary, _, rest = capsys.readouterr().out.partition("The test is over")
     assert "FAIL  a" in summary and "weaklink verify" in rest
     assert "<failure" in Path("junit.xml").read_text()
     assert count_failures() == [2]
