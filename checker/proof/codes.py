@@ -410,10 +410,10 @@ class FindingCode(BaseFindingCode):
     LOST_WRITE = Rule(
         "lost-write",
         meaning=(
-            "A write of a register was acknowledged, but [no node has it any "
+            "A write of a register was acknowledged, but [no node returns it any "
             "more](../verdicts.md#lost-writes). `count` is the number of such writes."
         ),
-        label="write is gone",
+        label="misses the write",
         statement="An acknowledged write must stay until another update replaces it.",
     )
     SELF_CONTRADICTION = Rule(

@@ -87,6 +87,7 @@ from weaklink.harness.results.run_directory import (
 )
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.saved_table import get_runs_directory
 
 # The statement of the ZooKeeper checker already names these models, in other words.
 _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})
@@ -185,7 +186,7 @@ def format_findings(table: EpisodeTable, runs_dir: Path | None) -> list[str]:
             graph = str(runs_dir / finding.run / finding.graph)
         fields = {"Seen in": describe_episodes(finding), "Graph": graph, "Again": finding.command}
         texts = [*finding.details, *wrap(finding.remedy, TEXT_WIDTH)]
-        logged = format_field_lines("Logged", describe_errors_before(finding))
+        logged = format_field_lines("Logged", describe_errors_before(finding, runs_dir))
         details = [*map(strip_control_chars, texts), *logged, *format_fields(fields)]
         lines.append(f"{number}. {capitalize_sentence(describe_finding(finding))}")
         lines += [f"   {line}" for line in details]
@@ -197,7 +198,11 @@ def format_other_errors(
     errors: Sequence[LoggedError], table: EpisodeTable, run_dir: Path | None
 ) -> list[str]:
     """Format the errors in the logs of a test that none of its findings shows."""
-    return format_field_lines("Logged", describe_other_errors(errors, table, run_dir))
+    runs_dir = get_runs_directory(run_dir) if run_dir else None
+    lines = describe_other_errors(errors, table, run_dir, runs_dir)
+    if lines and table.findings:
+        return ["Errors in the logs that belong to no finding:", *(f"  {line}" for line in lines)]
+    return format_field_lines("Logged", lines)
 
 
 def _is_explained_by_findings(outcome: RunResult) -> bool:

@@ -255,8 +255,8 @@ def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]
     text = ""
     if severe_faults := sorted({fault.caveat for fault in applied_faults if fault.caveat}):
         text += (
-            f" The plan {' and '.join(severe_faults)}: check that the system is designed to "
-            "tolerate that."
+            f" The test {' and '.join(severe_faults)}. If the system need not survive that, "
+            "remove the fault or exclude its episode."
         )
     if NoteCode.DIRECTORY_CHANGES_UNDONE in note_codes:
         text += _STRICT_DIRECTORIES_CAVEAT
@@ -400,12 +400,9 @@ def find_ruled_out_causes(
         yield f"Every injected fault was confirmed to have taken effect ({count})."
 
     if anomaly is not None and history.is_timed and history.is_time_ordered:
-        yield "Clock skew did not distort the history: one fault-free clock timed all operations."
+        yield "Clock skew did not distort the history: Weaklink timed all operations itself."
     if anomaly is not None and anomaly.proof.verified:
-        yield (
-            "The checker's result was confirmed: the counterexample is still invalid when "
-            "checked without the rest of the history."
-        )
+        yield ("The checker's result was confirmed by a second check of only the operations above.")
     has_unexplained_exit = any(
         outcome.has_code(GapCode.MEMBER_EXIT_UNEXPLAINED) for outcome in outcomes.values()
     )

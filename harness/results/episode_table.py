@@ -64,7 +64,9 @@ class EpisodeRow(Struct, frozen=True):
     missed_effects: Mapping[str, bool] = {}
 
     def list_remarks(self) -> list[str]:
-        """Return its remarks and its missed effects."""
+        """Return its remarks, and its missed effects unless it has failed even without them."""
+        if self.verdict is Verdict.INVALID:
+            return list(self.remarks)
         missed = self.missed_effects.items()
         return [
             *self.remarks,

@@ -295,7 +295,8 @@ def _find_performed_operations(events: Sequence[Op]) -> dict[str, SmokeStep]:
             continue
         key = value_key(op.key)
         if is_read(op) and update_counts[key] > 1:
-            trace = (f"* after {update_counts[key]} updates, which are not all shown", *trace)
+            remark = f"* before this, {update_counts[key]} updates were sent; not all are shown"
+            trace = (remark, *trace)
         update_counts[key] += not is_read(op)
         rank = _rank_completion(op)
         earlier = operations.get(op.f)

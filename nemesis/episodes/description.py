@@ -24,7 +24,7 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
         return
     visits = list_visits(plan, system)
     episodes = group_episodes(plan.nemesis)
-    yield f"The run has {pluralize(len(episodes), 'episode')}:"
+    yield f"The test has {pluralize(len(episodes), 'episode')}:"
     width = max(len(name) for name, _ in episodes)
     summarized = set() if verbose else find_standard_episodes(plan, system) & set(EPISODE_SUMMARIES)
     for name, entries in episodes:
@@ -36,12 +36,12 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
         yield f"  {name:{width}}  {text}"
     if len(visits) > len(episodes):
         yield (
-            "Some episodes are repeated for other nodes. Each run of an episode is a visit, and "
-            f"there are up to {len(visits)} visits."
+            "Some episodes are repeated with another node as their target. Each repetition is "
+            f"called a visit, and there are up to {len(visits)}."
         )
     if summarized:
         if any(BUSIEST in visit.target_text for visit in visits):
-            yield "The system reports no leader, so the node with the most traffic counts as one."
+            yield "The plan has no `role`, so the busiest node is treated as the leader."
         yield "A failover is the time that the other nodes need to take over from a lost one."
         yield "Add -v to see the faults of each episode, with their nodes and durations."
     yield from _explain_steps([visit for visit in visits if visit.name not in summarized])

@@ -262,7 +262,7 @@ class EpisodePacer:
                 )
             # The nodes that stopped last may be the only ones that are sure to have all data.
             elif not (yield from self._outages.await_chance(self._nodes_out, quiet_nodes)):
-                result.miss("no write was accepted between the faults, so none was tested there")
+                result.miss("the nodes accepted no write between the two crashes")
         yield gen.sleep(duration)
         self._load.reserve({})
 
@@ -415,7 +415,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss("snapshots were probably not tested, as no node was seen to write one")
+            result.miss("no node was seen to write a snapshot, so snapshots may be untested")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""

@@ -7,19 +7,19 @@ EPISODE_SUMMARIES = {
     "one-client": "No faults. One request is sent at a time, through each node",
     "no-faults": "No faults. Concurrent requests race",
     "isolate": "A node is cut off from its peers, but not from its clients",
-    "isolate-briefly": "A node with slow links is cut off only until the failover",
+    "isolate-briefly": "A node is slowed, and then cut off just until another takes over",
     "pause": "A node is frozen for slightly longer than a failover",
     "late-leader": "The leader is frozen for slightly less than a failover",
     "unheard-leader": (
-        "The leader's messages take slightly longer than a failover, while it still hears the "
+        "The leader's messages are delayed until it has been replaced, but it still hears the "
         "others"
     ),
     "slow-replica": "Messages to a node arrive almost as late as the clients' timeout",
     "crash": "A node's messages are delayed, and then the node is killed",
     "torn-write": "A node loses power in the middle of a write, and misses many updates",
     "stale-candidate": (
-        "A node falls behind, and the others are killed. The outdated node is part of the first "
-        "majority that returns"
+        "A node falls behind, and the others are killed. At first, only enough of them restart to "
+        "form a majority with it"
     ),
     "stale-restart": "The leader falls behind, all nodes are killed, and it restarts first",
     "power-failure": "The disks stall, and then all nodes lose power",
@@ -29,16 +29,15 @@ EPISODE_SUMMARIES = {
     ),
     "crash-all": "All nodes are killed",
     "rolling-restart": "All nodes restart in turn",
-    "failed-write": (
-        "Writes to files fail on all nodes, which may exit or refuse requests, and are then "
-        "restarted"
-    ),
+    "failed-write": "Writes to files fail on all nodes. The nodes may exit, and are then restarted",
     "failed-sync": "Like `failed-write`, but syncs fail",
     "far-behind": (
-        "A node misses updates until the others have taken snapshots, for at most 5 s or 1,200 "
-        "updates. It catches up, and then has to lead"
+        "A node is cut off until the others take a snapshot (at most 5 s or 1,200 writes). It "
+        "catches up, and is then made the leader"
     ),
-    "two-services": "The manager, or every other service, restarts while a replica is cut off",
+    "two-services": (
+        "In a system with a separate coordinator, that restarts while a replica is cut off"
+    ),
     "isolate-minority": "In a cluster of five nodes or more, two are cut off together",
     "partial-partition": "Two nodes cannot reach each other, but both reach the rest",
     "lossy-links": "Messages are lost, duplicated and reordered",

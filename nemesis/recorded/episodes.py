@@ -239,7 +239,7 @@ def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] 
         return ""
     origin = find_origin(episodes, time, evidence)
     if origin and origin.start < episode.start:
-        phrase += f", but involves an operation from {origin.title}"
+        phrase += f"; the proof also uses an earlier operation, from {origin.title}"
     return phrase
 
 

@@ -58,7 +58,7 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
     for node, lines in result.log_tails.items():
         echo(format_block(f"end of the log of {node}", list(map(_shorten, lines))) + "\n")
     operations = sum(step.kind == "operation" for step in result.steps)
-    details = ["smoke run", plan.driver.value, pluralize(operations, "operation")]
+    details = ["smoke run", plan.driver.value, pluralize(operations, "operation type")]
     if plan.cell:
         details.insert(0, format_cell(plan.cell_labels))
     print_status_line(result.exit_code, format_status_line(result.exit_code, plan.name, details))

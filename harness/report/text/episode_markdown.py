@@ -16,36 +16,42 @@ from weaklink.harness.results.run_directory import FAILURE_REPORT_FILE, REPORT_F
 
 
 def format_overview(overview: EpisodeOverview) -> str:
-    """Format the table, its legend, and a few paragraphs for each finding."""
-    blocks = [_format_table(overview), overview.legend]
+    """Format the table, its legend, and a few paragraphs for each finding.
+
+    A later run of a test has only some findings, whose numbers would not be those of the test.
+    """
+    has_numbers = not overview.main_link
+    blocks = [_format_table(overview, has_numbers=has_numbers), overview.legend]
     for item in overview.findings:
-        blocks += _format_finding(item)
+        title = f"{item.number}. {item.title}" if has_numbers else item.title
+        blocks += [f"**{escape_markdown(title)}**", *_format_finding(item)]
     return "\n\n".join(blocks)
 
 
-def _format_table(overview: EpisodeOverview) -> str:
+def _format_table(overview: EpisodeOverview, *, has_numbers: bool) -> str:
     headings = overview.headings
     lines = [_join_cells(headings), _join_cells(":--" for _ in headings)]
     for row in overview.rows:
-        cells = list(_format_row(row))
+        cells = list(_format_row(row, has_numbers=has_numbers))
         lines.append(_join_cells([*cells, *[""] * (len(headings) - len(cells))]))
     return "\n".join(lines)
 
 
-def _format_row(row: OverviewRow) -> Iterator[str]:
+def _format_row(row: OverviewRow, *, has_numbers: bool) -> Iterator[str]:
     name = escape_markdown(f"{row.mark} {row.name}".strip())
     if not row.cells:
         yield from (name, row.remark)
         return
     yield f"{name} ({escape_markdown(row.remark)})" if row.remark else name
-    yield from map(_format_cell, row.cells)
+    for cell in row.cells:
+        yield _format_cell(cell, has_numbers=has_numbers)
 
 
-def _format_cell(cell: OverviewCell) -> str:
+def _format_cell(cell: OverviewCell, *, has_numbers: bool) -> str:
     if cell.verdict is None:
         return cell.text
     text = escape_markdown(f"{cell.mark} {cell.text}".strip())
-    if cell.findings:
+    if cell.findings and has_numbers:
         text += f" ({', '.join(map(str, cell.findings))})"
     return f"**{text}**" if cell.verdict is Verdict.INVALID else text
 
@@ -56,7 +62,6 @@ def _join_cells(cells: Iterable[str]) -> str:
 
 def _format_finding(item: OverviewFinding) -> Iterator[str]:
     finding = item.finding
-    yield f"**{escape_markdown(f'{item.number}. {item.title}')}**"
     links = {"Graph": item.link_to(finding.graph)}
     if item.link:  # This report describes a finding of its own run.
         links["Failure report"] = item.link_to(FAILURE_REPORT_FILE)

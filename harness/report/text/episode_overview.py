@@ -136,11 +136,11 @@ def build_overview(table: EpisodeTable, run_dir: Path | None) -> EpisodeOverview
 def describe_scope(table: EpisodeTable) -> str:
     """Return which part of a test the rest of a run's report describes, or "" if all of it."""
     if table.main_run:
-        return "The test started a fresh cluster after each failure. This report covers only one."
+        return "The test started a new cluster after each failure, and this report covers only one."
     if len(table.runs) > 1:
         return (
-            f"The test used {len(table.runs):,} clusters, and saved each as a separate run. The "
-            "episodes and findings cover the whole test, and the rest of this report only this run."
+            f"The test used {len(table.runs):,} clusters, and saved each as a separate run. This "
+            "section covers them all. The other sections cover only this run."
         )
     return ""
 

@@ -124,7 +124,7 @@ MAX_LINE_CHARS = 240
 MAX_DETAILS_CHARS = 3_000
 
 _SILENT_NODES_NOTE = (
-    "The nodes printed nothing once they had started, so their logs do not explain the failure. "
+    "In this run, the nodes printed nothing after their start, so no log explains the failure. "
     "If your program can log more to standard output or standard error, turn that on."
 )
 
@@ -510,13 +510,9 @@ def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -
             message = sanitize_line(outcome.message or describe_outcome(name, outcome))
             lines.append(f"{name}: {prefix}{message[: 2 * MAX_LINE_CHARS]}")
 
-    other_anomalies = failures[check].anomalies[1:]
-    if other_anomalies:
-        lines.insert(
-            0,
-            f"{check}: {len(other_anomalies):,} more found. The next anomaly: "
-            f"{sanitize_line(other_anomalies[0])[: 2 * MAX_LINE_CHARS]}",
-        )
+    if other_anomalies := failures[check].anomalies[1:]:
+        count = pluralize(len(other_anomalies), "more violation")
+        lines.insert(0, f"{check}: {count} in this run; see report.html")
     return tuple(lines)
 
 
@@ -672,7 +668,10 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
         evidence.pop("faults", None)  # The table has them.
     if report.errors:
         evidence.pop("errors", None)
-    overview = build_overview(report.episode_table, run_dir if has_links else None)
+    table = report.episode_table
+    overview = build_overview(table, run_dir if has_links else None)
+    own_errors = [each for each in report.logged_errors if each.run in ("", run_dir.resolve().name)]
+    other_errors = [each for each in report.logged_errors if each not in own_errors]
     text = _load_markdown_template().render(
         report=report,
         overview=overview,
@@ -684,9 +683,8 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
         guest_run=shlex.quote(str(run_dir)) if can_be_packed else "",
         has_links=has_links,
         other_link=other_link if other_link and (run_dir / other_link).is_file() else "",
-        logged_errors="\n".join(
-            describe_other_errors(report.logged_errors, report.episode_table, run_dir)
-        ),
+        logged_errors="\n".join(describe_other_errors(own_errors, table, run_dir)),
+        errors_of_other_runs="\n".join(describe_other_errors(other_errors, table, run_dir)),
         logs="\n".join(
             f"{format_time(line.time):>9} {line.node}: {line.text}" for line in report.logs
         ),

@@ -105,7 +105,7 @@ def test_lost_write_also_names_the_episode_that_acknowledged_it(
     read = Call(Op(0, 0, 2, "invoke", "read", None), Op(1, 900 * MS, 2, "ok", "read", 0))
     phrase = describe_episode_at(HISTORY, 900 * MS, [replaced, write, read])
     assert phrase.startswith("in the episode pause n1")
-    assert phrase.endswith("but involves an operation from the episode crash n1") == is_earlier
+    assert phrase.endswith("an earlier operation, from the episode crash n1") == is_earlier
 
 
 def test_faults_of_episodes_share_the_rows_of_a_plot() -> None:

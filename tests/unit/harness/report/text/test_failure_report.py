@@ -340,7 +340,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
 
     claims = (
         "confirmed to have taken effect",
-        "without the rest of the history",
+        "confirmed by a second check",
         "No node exited",
         "Weaklink shows no",
     )
