@@ -262,7 +262,7 @@ class EpisodePacer:
                 )
             # The nodes that stopped last may be the only ones that are sure to have all data.
             elif not (yield from self._outages.await_chance(self._nodes_out, quiet_nodes)):
-                result.miss("the nodes accepted no write between the two crashes")
+                result.miss("the nodes accepted no write between the faults")
         yield gen.sleep(duration)
         self._load.reserve({})
 

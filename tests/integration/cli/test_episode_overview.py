@@ -86,8 +86,32 @@ def test_later_run_points_to_the_main_run_and_has_only_its_own_episodes(runs: li
     assert (first / "failure.md").resolve() in list_links(second)
     assert "quiet" not in read_overview(second)
     assert main(["report", str(third)]) == EXIT_OK
-    assert "one cluster of a test" in (third / "report.html").read_text()
+    assert "this report covers only one" in (third / "report.html").read_text()
     assert "quiet" in read_overview(third)
+
+
+def test_only_the_main_run_numbers_its_findings(runs: list[Path]) -> None:
+    first, second, _ = runs
+    number = re.compile(r"(?m)^\*\*(\d)\\?\. ")
+    assert number.findall((first / "failure.md").read_text()) == ["1", "2", "3"]
+    later_report = (second / "failure.md").read_text()
+    assert "Seen in: kill-n1" in later_report
+    assert not number.search(later_report) and "(1)**" not in later_report
+
+
+def test_errors_of_other_clusters_follow_the_findings(runs: list[Path]) -> None:
+    first, second, _ = runs
+    path = first / "failure.json"
+    saved = json.loads(path.read_text())
+    error = {"count": 1, "nodes": ["n1"], "time_ns": 0, "place": "n1/node.log:1"}
+    saved["logged_errors"] = [
+        error | {"headline": "OwnError", "run": first.name},
+        error | {"headline": "LaterError", "run": second.name},
+    ]
+    path.write_text(json.dumps(saved))
+    before, _, after = render_standalone_markdown(first).partition("## 3 findings")
+    assert "OwnError" in before and "OwnError" not in after
+    assert "LaterError" in after and "LaterError" not in before
 
 
 def test_links_survive_export_and_merge(runs: list[Path]) -> None:

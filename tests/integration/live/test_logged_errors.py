@@ -86,8 +86,10 @@ def test_errors_are_shown_beside_the_finding_that_follows(tmp_path: Path) -> Non
     page = (result.directory / "report.html").read_text()
     markdown = (result.directory / "failure.md").read_text()
     for text in (summary, html.unescape(page), markdown):
-        assert f"{error.headline}\n" in text and f"({error.place})" in text
+        assert f"{error.headline}\n" in text
         assert SECRET not in text
+    assert f"({error.place})" in markdown and f"({error.place})" in html.unescape(page)
+    assert f"({result.directory / error.place})" in summary
     assert "<b>entry" not in page
     assert summary.count("Logged:") == 1
     findings = recheck_run(result.directory).episode_table.findings

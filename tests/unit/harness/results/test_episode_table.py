@@ -48,6 +48,12 @@ def test_missed_effect_is_qualified_unless_every_visit_missed_it() -> None:
     assert row.list_remarks() == ["for some nodes, no tear", "no snapshot"]
 
 
+def test_failed_row_does_not_say_what_it_missed() -> None:
+    row = EpisodeRow("tear", {Promise.ANSWERS: OK}, remarks=("load",), missed_effects={"a": True})
+    assert row.list_remarks() == ["load", "a"]
+    assert replace(row, cells={Promise.ANSWERS: STALE}).list_remarks() == ["load"]
+
+
 def test_row_whose_fault_was_not_applied_does_not_pass() -> None:
     assert EpisodeRow("crash", {Promise.ANSWERS: OK}, is_applied=False).verdict == Verdict.UNKNOWN
 
