@@ -36,7 +36,7 @@ EPISODE_SUMMARIES = {
         "catches up, and is then made the leader"
     ),
     "two-services": (
-        "In a system with a separate coordinator, that restarts while a replica is cut off"
+        "A separate coordinator, if the system has one, restarts while a replica is cut off"
     ),
     "isolate-minority": "In a cluster of five nodes or more, two are cut off together",
     "partial-partition": "Two nodes cannot reach each other, but both reach the rest",

@@ -157,7 +157,7 @@ def _print_goal(progress: VisitsProgress) -> None:
     for check in _list_open(progress.checks):
         goal = (
             f"Finding {check.number} ({check.finding.symptom.name}) recurred in "
-            f"{describe_rate(check)} of {check.visit.label}, so a fix needs "
+            f"{describe_rate(check)} of {check.visit.label}, so a fix needs at least "
             f"{pluralize(check.needed_visits, 'passing visit')}"
         )
         echo_progress(sanitize_line(goal))
