@@ -8,6 +8,9 @@ that has served them fails a request.
 A holder that *overstays* its lease releases the lock only after another client has got it.
 Otherwise it abandons the lock, so that a lease that never expires fails the service check.
 
+Most holds last under half a second, and one that spans a fault lasts some seconds. A holder
+overstays once in four leases, and during each fault if the lease is at most 3 s.
+
 A waiting holder has no pending operation, so the workload can stop at any moment.
 """
 

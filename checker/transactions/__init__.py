@@ -5,6 +5,8 @@
 using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` derives a cycle,
 `proof_statements` finds the reads and writes behind its steps, and `explanation` names the anomaly.
 
+For a valid verdict, the checker replays the order that it found, to confirm every read.
+
 The solver stops at the first cycle. For an invalid history, `cycle_survey` then finds an example of
 each other kind, and `cycle_selection` makes the examples smaller. `session_guarantees` decides the
 further levels of plain reads and writes. `deletes` handles the reads that find a key absent.

@@ -3,6 +3,11 @@
 Tests choose their own names, and a history does not say which operation ends which fault. Every
 operation is shown, and its name only suggests for how long. The result labels plots and messages,
 and no verdict depends on it.
+
+`stop` ends `start`, `start` ends `kill`, `resume` ends `pause`, and `reset` ends `bump` or
+`strobe`, also with a suffix such as `-partition`. Other faults end with a word such as `heal` or
+`restart`, with the next fault of the same name, or else last until the end. An action with an
+`error` ends nothing.
 """
 
 from __future__ import annotations

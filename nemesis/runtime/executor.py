@@ -6,6 +6,14 @@ Only related work waits (see "Concurrent faults" in docs/faults.md):
 - An action is applied once no other action is in progress on its node, or on the network's rules.
 - Actions that hit several nodes together are applied once all those nodes are free.
 
+In terms of faults:
+
+- An injection waits for the previous injection of the same entry.
+- A change to a node's process, clock or disk waits for another fault's work on any of its targets,
+  such as a shutdown, a start or a backup.
+- A change to the network, the membership or the shards waits for an earlier one of the same kind.
+- The restore of a backup waits for all other work except network faults and `exec`, and conversely.
+
 An action in progress never waits for another, so there are no deadlocks. A start that may depend on
 another fault returns early. Only the completion of its operation then waits for the node.
 """

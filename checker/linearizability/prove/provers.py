@@ -2,6 +2,9 @@
 
 The provers are in the order of how easy their proofs are to read. That is also roughly the order of
 their cost, so the minimal subset, which needs many rechecks, is found only if nothing else fits.
+
+A proof is a value without a valid origin, a cycle of orders, a monitor's contradiction, a wrong
+count, a conflict among a register's recent operations, or a minimal subset of the results.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Plot a matrix: lines over a numeric dimension, bars if it has none, or a grid of verdicts."""
+"""Plot a matrix: lines over a numeric dimension, bars if it has none, or a grid of verdicts.
+
+The numeric dimension with the most values is the x axis. The first other dimension gives the lines,
+and any further dimensions give the panels.
+"""
 
 from __future__ import annotations
 
