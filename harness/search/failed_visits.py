@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 from random import Random
@@ -22,6 +23,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.file_names import VERIFY_DIRECTORY
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.executors.execution import run_catching_errors
@@ -215,6 +217,25 @@ def load_failed_test(run_dir: Path) -> FailedTest | None:
         table.duration_s or main.duration_s,
         main.build,
     )
+
+
+def list_findings_of_build(test: FailedTest) -> list[EpisodeFinding]:
+    """Return what the other saved runs of a test's plan found in the same programs and settings.
+
+    A test of one episode lacks most of them. They are older than the fix, and so no sign of it.
+    """
+    own_plan = _read_saved_plan(test.run_dirs[0])
+    findings: list[EpisodeFinding] = []
+    for run_dir in get_runs_directory(test.run_dirs[0]).iterdir():
+        table = load_table(run_dir)
+        if not table.findings or table.main_run:  # The main run has the findings of the others.
+            continue
+        with suppress(UserError):  # A damaged run of another test must not prevent a verdict.
+            if load_run_result(run_dir).build.has_same_programs(test.build):
+                plan = _read_saved_plan(run_dir)
+                if (plan.system, plan.workload) == (own_plan.system, own_plan.workload):
+                    findings += table.findings
+    return findings
 
 
 def _read_saved_plan(run_dir: Path) -> Plan:

@@ -28,6 +28,7 @@ from weaklink.harness.plan.migration import (
     omit_former_defaults,
 )
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.replay.packing import load_run_result
 from weaklink.harness.results import failure_db
 from weaklink.harness.results.lookup import find_results_directory
 from weaklink.harness.results.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
@@ -51,8 +52,8 @@ class FailedRuns(Struct):
         plan: The plan of the first run.
         runs: The results of the runs.
         shrink_result: The result of shrinking that plan, if any.
-        needs_shrinking: Whether that plan could be shrunk, but shrinking has not started.
-        was_shrinking_tried: Whether shrinking has started, with or without a result.
+        needs_shrinking: Whether that plan could be shrunk, but shrinking has not ended.
+        was_shrinking_tried: Whether shrinking has ended, with or without a result.
         shrinking_timed_out: Whether it has no result because its time ran out.
         saved_count: How many of the runs the database has already counted.
         scope: The plan file and cell from which `plan` was derived, if any.
@@ -93,12 +94,18 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
 
 
 def find_run_scope(run_dir: Path) -> AcceptanceScope | None:
-    """Return the plan file and cell from which a campaign derived a saved run, if it is known."""
+    """Return the plan file and cell from which a saved run comes, if that is known.
+
+    Only a campaign saves the cell. Other runs get the entries that apply to every cell.
+    """
     results_dir = find_results_directory(run_dir)
     for failure in failure_db.load_failures(results_dir).values():
         for example in failure.examples:
             if (results_dir / example.plan).parent.resolve() == run_dir.resolve():
                 return _get_saved_scope(example)
+    origin = load_run_result(run_dir).origin
+    if origin and os.path.isfile(origin.key.plan):
+        return AcceptanceScope(Path(origin.key.plan))
     return None
 
 

@@ -41,7 +41,12 @@ from weaklink.harness.search.case_source import (
     RunBatch,
 )
 from weaklink.harness.search.events import Search, SearchEvent
-from weaklink.harness.search.failed_visits import FailedTest, FailedVisit, VisitPlan, shows_finding
+from weaklink.harness.search.failed_visits import (
+    FailedTest,
+    FailedVisit,
+    VisitPlan,
+    list_findings_of_build,
+)
 from weaklink.harness.search.verify import (
     MAX_EXCESS_INCONCLUSIVE,
     FixVerdict,
@@ -68,6 +73,7 @@ class FindingCheck(Struct):
         cut_short: The number of clusters that another known finding has ended.
         spent_s: How long all its clusters took.
         has_test_passed: Whether the whole test then had no finding at all.
+        recurrence: The first occurrence of its symptom with the current build, if any.
         verdict: None while it is open.
     """
 
@@ -81,12 +87,18 @@ class FindingCheck(Struct):
     cut_short: int = 0
     spent_s: float = 0
     has_test_passed: bool = False
+    recurrence: EpisodeFinding | None = None
     verdict: FixVerdict | None = None
 
     @property
     def finding(self) -> EpisodeFinding:
         """The finding, as the failed test had it."""
         return self.visit.findings[self.number]
+
+    @property
+    def has_other_signature(self) -> bool:
+        """Whether its symptom has recurred in another form, such as another exception."""
+        return self.recurrence is not None and self.recurrence.signature != self.finding.signature
 
     @property
     def chance(self) -> float:
@@ -281,6 +293,7 @@ class _VisitSource(CaseSource[VisitsResult]):
         self.overrides = options.overrides
         self._test = test
         self._scope = scope
+        self._known = [*test.known, *list_findings_of_build(test)]
         self._checks = list_checks(test)
         self._repetitions = []
         with translate_build_errors(test.run_dirs[0] / PLAN_FILE, self.overrides):
@@ -354,8 +367,9 @@ class _VisitSource(CaseSource[VisitsResult]):
         self._build = result.build
         verdicts = [check.verdict for check in self._checks]
         for check in self._checks:
-            if shows_finding(result, check.finding):
+            for finding in filter(check.finding.is_repeated_by, result.episode_table.findings):
                 check.verdict = FixVerdict.STILL_FAILING
+                check.recurrence = check.recurrence or finding
         if result.error and is_machine_error(result.error):
             _decide(self._open_checks, FixVerdict.MACHINE_ERROR)
         elif result.origin and result.origin.purpose is Purpose.RERUN:
@@ -440,7 +454,7 @@ class _VisitSource(CaseSource[VisitsResult]):
         return [
             finding
             for finding in result.episode_table.findings
-            if not any(known.is_repeated_by(finding) for known in self._test.known)
+            if not any(known.is_repeated_by(finding) for known in self._known)
         ]
 
     def _has_new_violation(self, result: RunResult) -> bool:

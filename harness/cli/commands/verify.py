@@ -296,6 +296,16 @@ def _explain_check(
                 "Before": f"recurred in {rate}",
                 "Now": f"{describe_passes(check)}; the test that failed {outcome}",
             }
+        case FixVerdict.STILL_FAILING if check.has_other_signature:
+            return {
+                "Reason": "the same symptom occurred in another form, as the run above shows",
+                "Next": "it may have a second cause; fix that too, and repeat this command",
+            }
+        case FixVerdict.OTHER_FAILURE:
+            return _explain_interruption(check.verdict, describe_passes(check), options) | {
+                "Next": "fix that one too; if it is an older bug, you can instead run the whole "
+                "test without your fix, so that `verify` knows it"
+            }
         case FixVerdict.STILL_FAILING if check.passed_visits:
             visits = pluralize(check.passed_visits, "passing visit")
             return {"Reason": f"it occurred again, after at least {visits}"}
@@ -336,7 +346,7 @@ def _explain_interruption(
         case FixVerdict.MACHINE_ERROR:
             return {"Reason": "the run above has an error that any other build would have too"}
         case FixVerdict.OTHER_FAILURE:
-            reason = "the run above has another failure, which may hide this one or share its cause"
+            reason = "the run above has a new failure, which may hide this one or share its cause"
         case FixVerdict.NO_VERDICTS:
             reason = "too many runs neither passed nor showed this failure, like the one above"
         case FixVerdict.INTERRUPTED:

@@ -86,7 +86,10 @@ def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     ]
     fields = {"Recurred": sanitize_line("; ".join(rates))}
     if len(measured) < len(checks):
-        return fields | {"Verify": f"{command}  # run this before the fix too, to finish measuring"}
+        return fields | {
+            "Measure": "before you fix a finding, run its `Again:` command",
+            "Or": f"to measure all findings at once, run `{command}` before any fix",
+        }
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
     if quick := _list_open(checks):
         estimate = format_estimate(estimate_time_s(test, quick))
@@ -116,6 +119,8 @@ def describe_rate(check: FindingCheck) -> str:
 
 def describe_passes(check: FindingCheck) -> str:
     """Return the evidence that a finding is fixed."""
+    if not check.passed_visits:
+        return "no visit has passed"
     visits = pluralize(check.passed_visits, "visit")
     clusters = pluralize(check.passed_clusters, "cluster")
     return f"{visits} on {clusters} passed, {format_confidence(check.chance)}"

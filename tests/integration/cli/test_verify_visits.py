@@ -35,6 +35,7 @@ NEEDED_VISITS = 39  # After eight failures in eight visits.
 NEEDED_CLUSTERS = 5
 # Findings about answers, and one about the replicas.
 STALE, DUPLICATE, DIVERGED = "element-stale", "element-duplicated", "replicas-diverged"
+OTHER_STALE = "non-monotonic-read"  # It has the same symptom as STALE.
 NO_FAILOVER = "no-failover"  # It is no violation, and so has no code.
 LATEST = Path("results/latest")
 
@@ -247,6 +248,49 @@ def test_new_failure_may_share_the_cause(project: Project, episode: str) -> None
     project.fail(in_episodes(second=STALE))
     project.edit(in_episodes(**{episode: DUPLICATE}))
     assert project.verify() == EXIT_CANNOT_TELL
+
+
+@pytest.mark.parametrize(
+    ("is_same_build", "exit_code"), [(True, EXIT_OK), (False, EXIT_CANNOT_TELL)]
+)
+def test_finding_of_another_test_of_the_failed_build_is_not_new(
+    project: Project, is_same_build: bool, exit_code: int
+) -> None:
+    def bug(episode: str, number: int) -> str:
+        return DIVERGED if number == 3 else ""
+
+    project.fail(in_episodes(first=DIVERGED, third=STALE))
+    if not is_same_build:
+        project.edit(in_episodes(third=STALE))
+    assert main(["run", "a.yaml", "--episode", "third"]) == EXIT_FAILED
+    project.edit(bug)
+    assert project.verify() == exit_code
+
+
+def test_finding_with_other_settings_is_new(project: Project) -> None:
+    project.fail(in_episodes(first=DIVERGED, third=STALE), "--set", "workload.keys=1")
+    assert main(["run", "a.yaml", "--episode", "third"]) == EXIT_FAILED
+    project.edit(lambda episode, number: DIVERGED if number == 3 else "")
+    assert project.verify() == EXIT_CANNOT_TELL
+
+
+def test_accepted_finding_is_not_new_after_a_plain_run(project: Project) -> None:
+    project.fail(in_episodes(third=STALE))
+    project.edit(lambda episode, number: DIVERGED if number == 3 else "")
+    assert project.verify() == EXIT_CANNOT_TELL
+    entry = {"signature": f"toy: data: {DIVERGED}", "reason": "Issue 1"}
+    Path("a.accepted.yaml").write_text(yaml.safe_dump({"campaign_failures": [entry]}))
+    assert project.verify() == EXIT_OK
+
+
+def test_symptom_with_another_signature_is_not_called_the_same_failure(project: Project) -> None:
+    project.fail(in_episodes(third=STALE))
+    project.edit(in_episodes(third=STALE))
+    assert project.verify() == EXIT_FAILED
+    assert "another form" not in project.output
+    project.edit(in_episodes(third=OTHER_STALE))
+    assert project.verify() == EXIT_FAILED
+    assert "another form" in project.output
 
 
 def test_each_finding_gets_a_verdict(project: Project) -> None:
