@@ -546,7 +546,7 @@ def print_totals(
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])
     exit_codes = [outcome.exit_code for outcome in outcomes if not outcome.accepted_reason]
     if accepted_count := len(outcomes) - len(exit_codes):
-        counts += f" ({pluralize(accepted_count, 'failure')} accepted)"
+        counts += f" ({accepted_count:,} of them accepted)"
     if not_run:
         counts += f", {not_run:,} not run"
     color = STATUS_COLORS[combine_exit_codes(exit_codes)]

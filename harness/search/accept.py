@@ -149,7 +149,10 @@ def _update_file(
     if removed and not reason:
         selected = []
     if selected and not reason:
-        raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
+        raise UserError(
+            "--reason: nothing was accepted without it. Give a reason to accept these failures:"
+            f"{_format_list(selected)}"
+        )
     if returned := [failure for failure in selected if obsolete.get(failure) == reason]:
         raise UserError(
             "--reason: these failures are back after they were resolved, so they need a new "

@@ -43,7 +43,7 @@ from weaklink.harness.results.program_build import ProgramBuild
 _CELL_SEPARATOR = " for the cell "
 _HEADER = (
     "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
-    "# `seen` counts where each occurred, so that Weaklink can tell it from a new bug.\n"
+    "# Weaklink uses `seen` to tell each from a new bug. You need not read or edit that.\n"
 )
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
@@ -123,18 +123,19 @@ class CampaignFailure(Options):
         return CellFailure(self.signature, self.cell)
 
     def __str__(self) -> str:
-        places = []
-        if lines := [line for line in self.seen if line.episode == NO_EPISODE]:
-            failed = sum(line.failed for line in lines)
-            places.append(f"{failed:,} of {pluralize(sum(line.runs for line in lines), 'run')}")
         names = list(dict.fromkeys(line.episode for line in self.seen if line.episode))
+        others = [line for line in self.seen if line.episode == NO_EPISODE]
         if EVERY_EPISODE in names:
             return f"{self.failure}, in any episode"
         if names:
-            places.append(f"the episode{'s' if len(names) > 1 else ''} {', '.join(names)}")
-        if not places:
+            episodes = f"the episode{'s' if len(names) > 1 else ''} {', '.join(names)}"
+            rest = ", and with random or scheduled faults" if others else ""
+            return f"{self.failure}, as seen in {episodes}{rest}"
+        if not others:
             return str(self.failure)
-        return f"{self.failure}, as seen in {' and in '.join(places)}"
+        failed = sum(line.failed for line in others)
+        runs = pluralize(sum(line.runs for line in others), "run")
+        return f"{self.failure}, as seen in {failed:,} of {runs}"
 
 
 class AcceptedFile(Options):

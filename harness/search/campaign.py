@@ -291,10 +291,13 @@ class Campaign(Generic[R]):
     ) -> Iterator[SearchEvent]:
         if isinstance(task, ShrinkTask):
             self._budget.finish_shrink(task.signature, time.monotonic())
+            failure = self._failures[task.signature]
+            failure.needs_shrinking = False
+            failure.was_shrinking_tried = True
             if isinstance(result, ShrinkResult):
                 self._record_shrink(task.signature, result)
             elif isinstance(result, NoSmallerPlan):
-                self._failures[task.signature].shrinking_timed_out = result.ran_out_of_time
+                failure.shrinking_timed_out = result.ran_out_of_time
             return
 
         assert result is not None and not isinstance(result, ShrinkResult | NoSmallerPlan)
@@ -375,12 +378,10 @@ class Campaign(Generic[R]):
         return None
 
     def _make_shrink_task(self, failed: RunResult, time_limit_s: float) -> ShrinkTask:
-        """Create the task for shrinking a run, and record it as started."""
+        """Create the task for shrinking a run, and queue the event that announces it."""
         assert failed.directory is not None
         time_limit = round(time_limit_s * SECOND)
         failure = self._failures[failed.signature]
-        failure.needs_shrinking = False
-        failure.was_shrinking_tried = True
         self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
         accepted = self._acceptances.load_reasons(failure.scope, failure.plan)
         accepted.pop(failed.signature, None)  # It may be accepted in other episodes.

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.executors.process_pool import send_progress
@@ -24,16 +25,22 @@ class EpisodeRate(Struct, frozen=True):
         """Return the count and the rate.
 
         >>> EpisodeRate(1204, 600).describe()
-        '1,204 episodes including repeats, 120 a minute'
+        '1,204 episodes were run, 120 a minute'
         """
         per_minute = 60 * self.count / self.elapsed_s
-        return f"{pluralize(self.count, 'episode')} including repeats, {per_minute:,.0f} a minute"
+        verb = "was" if self.count == 1 else "were"
+        return f"{pluralize(self.count, 'episode')} {verb} run, {per_minute:,.0f} a minute"
 
 
 class EpisodeReporter:
-    """Tells the campaign from a worker which episode its run has reached."""
+    """Tells the campaign from a worker which episode its run has reached.
 
-    def __init__(self) -> None:
+    Args:
+        earlier_count: How many episodes the earlier clusters of the same test have finished.
+    """
+
+    def __init__(self, earlier_count: int = 0) -> None:
+        self._earlier_count = earlier_count
         self._next_index = 0
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
@@ -43,7 +50,8 @@ class EpisodeReporter:
         starts = [op for op in new_ops if op.f == EPISODE_START_F and not op.is_client]
         if starts:
             with suppress(ValidationError):  # A guest's history is untrusted.
-                send_progress(convert(starts[-1].value, EpisodeStart))
+                start = convert(starts[-1].value, EpisodeStart)
+                send_progress(replace(start, number=self._earlier_count + start.number))
 
 
 class EpisodeTally:
@@ -70,5 +78,5 @@ class EpisodeTally:
     def describe_current(self) -> str:
         """Return the plan and the episode of the oldest run in progress, or ""."""
         for plan_name, episode in self._current.values():
-            return f"{plan_name}, episode {episode.label}"
+            return f"{plan_name}, episode {episode.name}"
         return ""

@@ -134,13 +134,14 @@ class _Clusters:
             started = datetime.now().astimezone()
             command = format_saved_plan_command(self._results_dir, task.plan, started)
         reports_episodes = task.plan.has_episodes and not task.plan.driver.is_simulated
+        reporter = EpisodeReporter(sum(result.episodes.finished for result in self.results))
         options = replace(
             options,
             command=command,
             started=started,
             known_accepted=frozenset(self._known_accepted),
             earlier_findings=tuple(self._new_findings),
-            on_status=EpisodeReporter().update if reports_episodes else None,
+            on_status=reporter.update if reports_episodes else None,
         )
         result = run_catching_errors(runnable, options)
         if started and not (result.directory and result.directory.exists()):

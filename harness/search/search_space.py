@@ -247,7 +247,7 @@ def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> 
 
     others = _list_other_faults(bases, searched)
     unsupported = [name for name in others if not any(_is_supported(base, name) for base in bases)]
-    yield from _format_list("  other faults, not supported by the adapter or plan", unsupported)
+    yield from _format_list("  not available for this system", unsupported)
 
 
 def _describe_features(bases: Sequence[ResolvedPlan]) -> Iterator[str]:

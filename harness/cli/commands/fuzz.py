@@ -272,7 +272,7 @@ def _format_accepted_runs(runs: Sequence[RunResult]) -> str:
         "Directory": str(first.directory or ""),
         "Reproduce": first.reproduce,
     }
-    heading = f"accepted in {pluralize(len(runs), 'run')}: {sanitize_line(first.summary)}"
+    heading = f"accepted: {sanitize_line(first.summary)}"
     return format_block(heading, format_fields(fields)) + "\n"
 
 

@@ -264,6 +264,17 @@ def test_failure_is_reported_when_rendering_is_interrupted(
     assert failure["count"] == 1
 
 
+def test_interrupted_shrinking_is_not_reported_as_fruitless(
+    monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    def interrupt(*_: Any, **__: Any) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(campaign, "shrink_saved_run", interrupt)
+    assert main(["chaos", "split.yaml", "--max-time", "1h"]) == 130
+    assert "not yet; run `weaklink shrink" in capsys.readouterr().out
+
+
 def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.MonkeyPatch) -> None:
     def raise_error(*_: Any, **__: Any) -> None:
         raise RuntimeError("no luck today")
