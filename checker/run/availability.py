@@ -137,7 +137,9 @@ class AvailabilityChecker:
             if series.length > longest.length + IDLE_THRESHOLD:  # Idle clients may hide an outage.
                 data["longest_outage"] += f"; {describe_sparse_failures(scope, series)}"
         elif longest.length < MIN_RECOVERY_TIME:
-            data["longest_outage"] += "; a failure of only some nodes or keys is not an outage"
+            data["longest_outage"] += (
+                "; this omits requests that failed while similar ones succeeded"
+            )
         return _make_result(history, outcome, data)
 
     def _check_recovery(

@@ -62,8 +62,8 @@ def warn_undeclared_response(history: History) -> Iterator[RunNote]:
         advice = f"If it means that the data did not allow them, add `mismatch_if: {condition}`"
     else:
         advice = (
-            "A deposed leader may give such an answer for an update that still takes effect. Only "
-            f"if your code never applies an update that got this answer, add `fail_if: {condition}`"
+            "If you are sure that such an update never takes effect, not even later or on another "
+            f"node, add `fail_if: {condition}`"
         )
     message = (
         f"{len(requests):,} of {len(updates):,} updates got {answer}, so their outcomes are "

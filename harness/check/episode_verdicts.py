@@ -102,8 +102,10 @@ def tabulate_run(
     visits = find_episodes(history)
     violations = _list_violations(results, outcomes)
     checked_count = _count_checked_visits(visits, violations, outcomes)
+    crashes = [each for each in violations if each.symptom == NODE_CRASHED]
+    crashed = {blame_visit(visits, crash.finding, crash.anomaly) for crash in crashes}
     rows = [
-        make_visit_row(plan, visit, is_checked=index < checked_count)
+        make_visit_row(plan, visit, is_checked=index < checked_count, has_crash=index in crashed)
         for index, visit in enumerate(visits)
     ]
     first_fault = min((fault.onset for fault in find_fault_intervals(history)), default=0)
@@ -173,10 +175,13 @@ def _count_checked_visits(
     return min(failed, default=len(visits)) + 1
 
 
-def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False) -> EpisodeRow:
+def make_visit_row(
+    plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False, has_crash: bool = False
+) -> EpisodeRow:
     """Return the row of a visit, as far as its own record tells, and so without any violation.
 
-    `is_checked` says that the workload's checks have covered it at the end of the run.
+    `is_checked` says that the workload's checks have covered it at the end of the run. With
+    `has_crash`, a node crashed in it, which explains any fault that could not be injected.
     """
     outcome = visit.outcome
     name = _name_row(plan, visit)
@@ -203,8 +208,8 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
     has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
-        f"load: {outcome.load}" if has_new_load else "",
-        "" if is_applied else _describe_skipped_faults(plan, outcome),
+        f"load from here on: {outcome.load}" if has_new_load else "",
+        "" if is_applied or has_crash else _describe_skipped_faults(plan, outcome),
         _describe_short_wait(plan, outcome),
     )
     return EpisodeRow(

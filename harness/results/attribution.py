@@ -255,8 +255,8 @@ def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]
     text = ""
     if severe_faults := sorted({fault.caveat for fault in applied_faults if fault.caveat}):
         text += (
-            f" The test {' and '.join(severe_faults)}. If the system need not survive that, "
-            "remove the fault or exclude its episode."
+            f" The test also {' and '.join(severe_faults)}. If the system need not survive that, "
+            "leave that fault or its episode out, and see whether the failure remains."
         )
     if NoteCode.DIRECTORY_CHANGES_UNDONE in note_codes:
         text += _STRICT_DIRECTORIES_CAVEAT
@@ -347,7 +347,7 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
             "clients saw."
         )
     if check_name == "node-crashes":
-        return "A node crashed, and no injected fault explains it."
+        return "A node exited by itself; Weaklink did not kill it."
     if check_name == "liveness":
         return "The system made no progress, although enough of its nodes were healthy."
     if check_name == "availability":

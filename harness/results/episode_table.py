@@ -70,7 +70,7 @@ class EpisodeRow(Struct, frozen=True):
         missed = self.missed_effects.items()
         return [
             *self.remarks,
-            *(text if always else f"for some nodes, {text}" for text, always in missed),
+            *(text if always else f"in some visits, {text}" for text, always in missed),
         ]
 
     @property

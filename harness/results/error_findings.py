@@ -109,6 +109,7 @@ def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
             if any(new_lines):
                 fields["log_tail"] = "\n".join(new_lines)
         count = counts[error.message]
-        message = f"{error.message}; {count} times in all" if count > 1 else error.message
+        message = f"{error.message}, {count} times in all" if count > 1 else error.message
         parts[error.message] = str(ErrorInfo(error.code, message, fields))
-    return "\n".join(("; ".join(parts.values()), *dict.fromkeys(hints)))
+    separator = "\n" if shown_lines else "; "  # Nothing may continue the last line of a log.
+    return "\n".join((separator.join(parts.values()), *dict.fromkeys(hints)))

@@ -37,7 +37,7 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
     if len(visits) > len(episodes):
         yield (
             "Some episodes are repeated with another node as their target. Each repetition is "
-            f"called a visit, and there are up to {len(visits)}."
+            f"called a visit, and the test has up to {len(visits)} in all."
         )
     if summarized:
         if any(BUSIEST in visit.target_text for visit in visits):
@@ -46,7 +46,8 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
         yield "Add -v to see the faults of each episode, with their nodes and durations."
     yield from _explain_steps([visit for visit in visits if visit.name not in summarized])
     yield "The faults are healed after each episode, and the system must then answer again."
-    yield f"If the episodes take less than {format_duration(plan.time_limit)}, they repeat."
+    time_limit = format_duration(plan.time_limit)
+    yield f"The test lasts at least {time_limit}, and repeats episodes to fill that time."
     for name, reason in plan.excluded_episodes.items():
         yield f"The episode {name} is excluded: {reason}"
     for name, reason in plan.unavailable_episodes.items():

@@ -415,7 +415,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss("no node was seen to write a snapshot, so snapshots may be untested")
+            result.miss("no log file was seen to be compacted, so snapshots may be untested")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""

@@ -18,8 +18,8 @@ EPISODE_SUMMARIES = {
     "crash": "A node's messages are delayed, and then the node is killed",
     "torn-write": "A node loses power in the middle of a write, and misses many updates",
     "stale-candidate": (
-        "A node falls behind, and the others are killed. At first, only enough of them restart to "
-        "form a majority with it"
+        "A node falls behind, and the others are killed. Only some restart at first, so the "
+        "outdated node may be elected"
     ),
     "stale-restart": "The leader falls behind, all nodes are killed, and it restarts first",
     "power-failure": "The disks stall, and then all nodes lose power",

@@ -73,8 +73,8 @@ def _describe_age(proof: ProofBuilder, loss: KeyLoss, write: Call, older: Call |
     """Return a clause that says why the first witness's value is older than `write`."""
     if older:
         return (
-            f"which is older than {proof.name(write)}: {proof.name(older)} had that value before "
-            f"{proof.name(write)} began, and no client can have stored it again"
+            f"the value of {proof.name(older)}, which ended before {proof.name(write)} began. No "
+            "later write can have stored that value again"
         )
     if replaces_value(loss.updates[0], loss.witnesses[0].result):
         return f"which {proof.name(write)} replaced, and which no client can have stored since"

@@ -72,7 +72,7 @@ def _format_finding(item: OverviewFinding) -> Iterator[str]:
     if finding.details:
         yield format_code_block("\n".join(finding.details))
     if item.logged_errors:
-        yield "Logged before it:"
+        yield "Errors in the logs:"
         yield format_code_block("\n".join(item.logged_errors))
     if finding.remedy:
         yield f"Remedy: {escape_markdown(finding.remedy)}"

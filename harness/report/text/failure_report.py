@@ -46,7 +46,7 @@ from weaklink.harness.report.template_environment import create_markdown_env
 from weaklink.harness.report.text.ascii_timeline import describe_edges
 from weaklink.harness.report.text.coverage_table import format_coverage
 from weaklink.harness.report.text.episode_markdown import format_overview
-from weaklink.harness.report.text.episode_overview import build_overview
+from weaklink.harness.report.text.episode_overview import EpisodeOverview, build_overview
 from weaklink.harness.report.text.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.text.failure_faults import (
     ReportedFault,
@@ -98,6 +98,7 @@ from weaklink.harness.results.saved_table import verify_table
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 from weaklink.nemesis.recorded.node_periods import (
+    CRASHED,
     DOWN,
     PAUSED,
     STARTING,
@@ -605,7 +606,7 @@ def _build_cluster_state(
         last = get_period_at(periods, end)
         covered = [period for period in periods if start < period.end and period.start <= end]
         conditions = dict.fromkeys(name for period in (*covered, last) for name in period.faults)
-        if DOWN in conditions:
+        if DOWN in conditions or CRASHED in conditions:
             conditions = {name: None for name in conditions if name not in (STOPPING, STARTING)}
         states.append(
             ReportedNodeState(
@@ -666,6 +667,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     coverage = format_coverage(report.evidence.coverage) if report.evidence else []
     if coverage:
         evidence.pop("faults", None)  # The table has them.
+    evidence.pop("not served", None)  # As in the summary, which has it only with -v.
     if report.errors:
         evidence.pop("errors", None)
     table = report.episode_table
@@ -674,6 +676,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     other_errors = [each for each in report.logged_errors if each not in own_errors]
     text = _load_markdown_template().render(
         report=report,
+        reproduce=_choose_command(report, overview),
         overview=overview,
         episodes=format_overview(overview) if overview.rows else "",
         sections=_render_sections(run_dir, report.sections),
@@ -690,6 +693,12 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
         ),
     )
     return text.rstrip() + "\n"
+
+
+def _choose_command(report: FailureReport, overview: EpisodeOverview) -> str:
+    """Return the command that reproduces a run. That of a later run skips the test's start."""
+    commands = [item.finding.command for item in overview.findings if overview.main_link]
+    return next(filter(None, commands), report.reproduce)
 
 
 def _render_sections(run_dir: Path, sections: Mapping[str, object]) -> list[str]:
@@ -724,7 +733,5 @@ def _format_cluster_state(state: ReportedClusterState) -> str:
     node_text = "; ".join(
         f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status
     )
-    fault_text = (
-        f"Active faults: {'; '.join(state.faults)}." if state.faults else "No fault is active."
-    )
+    fault_text = f"Active faults: {'; '.join(state.faults) or 'none'}."
     return f"{node_text}. {fault_text}" if node_text else fault_text

@@ -120,13 +120,18 @@ _FILE_LOSSES = {
     "lost": ("unsynced data lost in {}", "file"),
     "bytes": ("{} cut off", "byte"),
     "torn": ("{} torn", "file"),
+    "reordered": ("pages written out of order in {}", "file"),
     "synced": ("{} already synced", "file"),
 }
+# The counters of nodes, with what happened to those.
+_NODE_COUNTERS = {"killed": "killed", "terminated": "terminated", "stopped": "paused"}
 
 
 def _format_counter(name: str, value: Any) -> str:
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
+    if name in _NODE_COUNTERS and isinstance(value, int):
+        return f"{pluralize(value, 'node')} {_NODE_COUNTERS[name]}"
     if " " in name and isinstance(value, int):  # It counts the occurrences of a value.
         return f"{name} (once)" if value == 1 else f"{name} ({value:,} times)"
     return f"{name} {format_unquoted(value, 60)}"
@@ -139,6 +144,8 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
     'dropped 214, moved 3.443 s'
     >>> format_evidence({"exit 0": 1, "signal 6": 3})
     'exit 0 (once), signal 6 (3 times)'
+    >>> format_evidence({"stopped": 2})
+    '2 nodes paused'
     >>> format_evidence({"lost": 1, "bytes": 52, "synced": 6})
     'unsynced data lost in 1 file, 52 bytes cut off, 6 files already synced'
     """

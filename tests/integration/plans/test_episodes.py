@@ -14,6 +14,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.episode_stage import MAX_PENDING_READS
 from weaklink.harness.build.generators import GeneratorBuilder
+from weaklink.harness.check.episode_verdicts import make_visit_row
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import plugin
@@ -394,10 +395,13 @@ def test_fault_without_an_end_is_healed_when_the_others_are_over(schedule: dict[
 
 def test_scheduled_fault_whose_trigger_never_occurs_ends_with_its_episode_as_unknown() -> None:
     trigger = {"sends": "InstallSnapshot"}
-    result, history = run(make_plan(TIMED_CRASH, PAUSE | {"episode": "crash", "trigger": trigger}))
+    plan = make_plan(TIMED_CRASH, PAUSE | {"episode": "crash", "trigger": trigger})
+    result, history = run(plan)
     (episode,) = find_episodes(history)
     assert episode.outcome.skipped_faults == ("pause",)
     assert result.exit_code == EXIT_UNKNOWN
+    assert "could not be injected" in result.episode_table.rows[0].remarks[0]
+    assert not make_visit_row(plan, episode, has_crash=True).remarks  # The crash is the reason.
 
 
 def test_coverage_has_one_row_for_the_drawn_episodes_of_a_scenario() -> None:

@@ -45,7 +45,7 @@ def test_missed_effect_is_qualified_unless_every_visit_missed_it() -> None:
     both = EpisodeRow("tear", {}, missed_effects={"no tear": True, "no snapshot": True})
     one = EpisodeRow("tear", {}, missed_effects={"no snapshot": True})
     (row,) = merge_rows([both, one, both])
-    assert row.list_remarks() == ["for some nodes, no tear", "no snapshot"]
+    assert row.list_remarks() == ["in some visits, no tear", "no snapshot"]
 
 
 def test_failed_row_does_not_say_what_it_missed() -> None:
