@@ -270,14 +270,21 @@ def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
 
 
 class _CompletionRank(IntEnum):
-    """How well a completion shows that its operation works."""
+    """How well a completion shows whether its operation works.
+
+    A read of a missing key succeeds even with a wrong `value_path`, so it must not hide a response
+    that the client could not parse.
+    """
 
     FAILED = 0
     OK_WITHOUT_VALUE = 1
-    OK_WITH_VALUE = 2
+    MALFORMED = 2
+    OK_WITH_VALUE = 3
 
 
 def _rank_completion(op: Op) -> _CompletionRank:
+    if op.code == "malformed-response":
+        return _CompletionRank.MALFORMED
     if op.type != OK:
         return _CompletionRank.FAILED
     if op.value in (None, []):
@@ -303,7 +310,7 @@ def _find_performed_operations(events: Sequence[Op]) -> dict[str, SmokeStep]:
         if earlier and earlier.detail.startswith("not-sent"):  # It waited for the login.
             trace = (*earlier.trace, *trace)
         elif earlier and ranks[op.f] is not _CompletionRank.FAILED and ranks[op.f] >= rank:
-            continue  # Show the first of the best successes, or else the last failure.
+            continue  # Show the first completion of the best rank, or else the last failure.
         is_ok = op.type == OK and not op.error
         detail = _describe_error(op.error)
         step = SmokeStep("operation", op.f, op.type, is_ok, detail, op.value, trace)

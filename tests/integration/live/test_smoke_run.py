@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.run.smoke import make_smoke_plan, run_smoke
 
@@ -49,6 +50,21 @@ def test_smoke_run_shows_a_request_of_each_operation() -> None:
         "read": "> GET /1",
         "write": "> PUT /1",
     }
+
+
+@pytest.mark.live
+def test_read_of_a_missing_key_does_not_hide_a_wrong_value_path(monkeypatch) -> None:
+    monkeypatch.setattr("weaklink.harness.run.smoke.MAX_RANDOM_OPS", 60)
+    command = [sys.executable, "-c", SERVER, "{address}", "{client}"]
+    requests = REQUESTS | {"read": REQUESTS["read"] | {"value_path": "value"}}
+    system = {"command": command, "client": {"http": requests}}
+    plan = {"system": system, "nodes": 1, "workload": "register", "driver": "live"}
+
+    result = run_smoke(make_smoke_plan(load_built_plan(plan)))
+
+    assert result.exit_code == EXIT_UNKNOWN
+    (read,) = (step for step in result.steps if step.name == "read")
+    assert read.detail.startswith("malformed-response")
 
 
 @pytest.mark.live
