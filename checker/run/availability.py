@@ -137,9 +137,7 @@ class AvailabilityChecker:
             if series.length > longest.length + IDLE_THRESHOLD:  # Idle clients may hide an outage.
                 data["longest_outage"] += f"; {describe_sparse_failures(scope, series)}"
         elif longest.length < MIN_RECOVERY_TIME:
-            data["longest_outage"] += (
-                "; this omits requests that failed while similar ones succeeded"
-            )
+            data["longest_outage"] += "; failures at only some nodes do not count"
         return _make_result(history, outcome, data)
 
     def _check_recovery(

@@ -61,8 +61,8 @@ _OUTAGE_REMEDY = (
 FAILOVER_REMEDY = (
     "They were a majority, so they should have taken over. Check whether they elect a new leader, "
     "and whether they block on calls to the missing node. If the system is not meant to fail over, "
-    f"set {_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in "
-    "`limits`."
+    f"set {_NO_FAILOVER} in the plan. An outage alone gives the verdict UNKNOWN; to make it FAIL, "
+    "set `max_outage` in `limits`."
 )
 _ROLE_REMEDY = (
     "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "

@@ -351,7 +351,7 @@ def _write_note(rule: ExitRule, exit: NodeExit) -> RunNote | None:
             message = f"node {exit.node} exited, which is allowed while its disk is full"
             return RunNote(NoteCode.FULL_NODE_EXITED, message, exit.node)
         case ExitRule.IO_ERROR:
-            message = f"node {exit.node} exited, which is allowed after a failed write or sync"
+            message = f"node {exit.node} exited, which is allowed after an injected disk error"
             return RunNote(NoteCode.IO_ERROR_EXIT, message, exit.node)
         case ExitRule.DAMAGED | ExitRule.ABSENT_DAMAGED:
             detail = exit.error.fields.get("fatal_error") or f"see {exit.node}/node.log"

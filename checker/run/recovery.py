@@ -498,7 +498,7 @@ def explain_failed_baseline(ledger: RequestLedger) -> Violation | Finding:
             "unlimited` in the workload."
         )
     return FindingCode.BASELINE_FAILED.finding(
-        f"the system did not work before the workload, so nothing was tested: {message}",
+        f"the first requests never succeeded, so nothing was tested: {message}",
         remedy=remedy,
         operation=failure.operation,
     )

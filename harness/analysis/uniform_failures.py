@@ -85,5 +85,6 @@ def _describe_if_all_failed(ops: Sequence[Op]) -> str:
     """Return the two most common errors of `ops`, or "" if any succeeded or there are too few."""
     if len(ops) < MIN_SAMPLE_SIZE or any(op.type == OK for op in ops):
         return ""
-    errors = Counter(format_error_line(op.error) for op in ops).most_common(2)
-    return "; ".join(f"{count} with {error}" for error, count in errors)
+    counts = Counter(format_error_line(op.error) for op in ops)
+    text = "; ".join(f"{count} with {error}" for error, count in counts.most_common(2))
+    return f"{text}; the rest with other errors" if len(counts) > 2 else text

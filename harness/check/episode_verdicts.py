@@ -254,7 +254,7 @@ def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:
     if outcome.failover is FailoverOutcome.UNSERVED:
         return _NONE_SEEN
     if outcome.failover is FailoverOutcome.ABSENT:
-        return EpisodeCell(Verdict.VALID, ("none",))
+        return EpisodeCell(Verdict.VALID, ("none (ok)",))
     return None
 
 

@@ -54,7 +54,7 @@ def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:
         yield DisabledCheck("", "thresholds.reads_per_node", "minimum of reads on each node")
     if thresholds.min_ok_ops_during_faults == 0 and plan.nemesis:
         setting = "thresholds.min_ok_ops_during_faults"
-        yield DisabledCheck("", setting, "minimum of successes during faults")
+        yield DisabledCheck("", setting, "the check that requests succeed during faults")
 
 
 def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:

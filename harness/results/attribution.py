@@ -255,8 +255,8 @@ def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]
     text = ""
     if severe_faults := sorted({fault.caveat for fault in applied_faults if fault.caveat}):
         text += (
-            f" The test also {' and '.join(severe_faults)}. If the system need not survive that, "
-            "leave that fault or its episode out, and see whether the failure remains."
+            f" The test {' and '.join(severe_faults)} on purpose. If the system need not survive "
+            "that, test it without such faults, and see whether the failure remains."
         )
     if NoteCode.DIRECTORY_CHANGES_UNDONE in note_codes:
         text += _STRICT_DIRECTORIES_CAVEAT

@@ -34,15 +34,15 @@ class ProgramBuild(Struct, frozen=True, omit_defaults=True):
         """Describe the build in a few words.
 
         >>> print(ProgramBuild("3f2a9c1d0e" * 4, "77b0c4e21a" * 6))
-        commit 3f2a9c1d0 (code checksum 77b0c4e21)
+        commit 3f2a9c1d0 (program checksum 77b0c4e21)
         """
         commit = shorten_hash(self.commit)
         digest = shorten_hash(self.digest)
         if commit and digest:
-            return f"commit {commit} (code checksum {digest})"
+            return f"commit {commit} (program checksum {digest})"
         if commit:
             return f"commit {commit}"
-        return f"code checksum {digest}" if digest else ""
+        return f"program checksum {digest}" if digest else ""
 
     def without_details(self) -> ProgramBuild:
         """Return only the commit and the digest."""

@@ -616,7 +616,7 @@ def _explain_absence(tracker: _FailureTracker, session: RunTally, *, is_fixed: b
     if tracker.state == NOT_RUN:
         plans = "the plans that showed this failure"
         return [
-            f"No run of {plans} passed." if was_run else f"None of {plans} was run unchanged.",
+            f"No run of {plans} passed." if was_run else "Its plans were not run, or were edited.",
         ]
     failed = tracker.fix.failed.total()
     passed = tracker.fix.passed_since.total()

@@ -253,7 +253,7 @@ def _early_stop_note(alarm: ViolationAlarm, results: Mapping[str, CheckResult]) 
     If no final check confirms the violation, the online check was wrong, and the note asks for a
     bug report.
     """
-    note = f"stopped by stop_on: {alarm.description}"
+    note = f"the run stopped at its first violation: {alarm.description}"
     if any(result.verdict == Verdict.INVALID for result in results.values()):
         return RunNote(NoteCode.STOPPED_EARLY, note)
     message = (

@@ -150,7 +150,7 @@ def _update_file(
         selected = []
     if selected and not reason:
         raise UserError(
-            "--reason: nothing was accepted without it. Give a reason to accept these failures:"
+            "nothing was accepted. To accept the failures with these signatures, add --reason TEXT:"
             f"{_format_list(selected)}"
         )
     if returned := [failure for failure in selected if obsolete.get(failure) == reason]:

@@ -129,7 +129,7 @@ class CampaignFailure(Options):
             return f"{self.failure}, in any episode"
         if names:
             episodes = f"the episode{'s' if len(names) > 1 else ''} {', '.join(names)}"
-            rest = ", and with random or scheduled faults" if others else ""
+            rest = ", and in generated plans" if others else ""
             return f"{self.failure}, as seen in {episodes}{rest}"
         if not others:
             return str(self.failure)

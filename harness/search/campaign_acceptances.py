@@ -194,7 +194,7 @@ class CampaignAcceptances:
 
 def _describe_episodes(episodes: Collection[str]) -> str:
     return join_truncated(
-        f"the episode {name}" if name else "timed or random faults" for name in sorted(episodes)
+        f"the episode `{name}`" if name else "timed or random faults" for name in sorted(episodes)
     )
 
 

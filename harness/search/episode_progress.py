@@ -78,5 +78,6 @@ class EpisodeTally:
     def describe_current(self) -> str:
         """Return the plan and the episode of the oldest run in progress, or ""."""
         for plan_name, episode in self._current.values():
-            return f"{plan_name}, episode {episode.name}"
+            kind = "episode" if episode.name == episode.scenario else "random episode"
+            return f"{plan_name}, {kind} {episode.name}"
         return ""

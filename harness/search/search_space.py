@@ -46,7 +46,10 @@ from weaklink.nemesis.scenarios.tolerated_faults import (
 
 # The options without which a fault is invalid for any system.
 _REQUIRED_OPTIONS = {PACKET.name: {"loss": 0.1}}
-_NOT_DECLARED = "If the system should tolerate them, add them to `fuzz.tolerated_faults`."
+_NOT_DECLARED = (
+    "These faults are off by default. If the system should tolerate them, add them to "
+    "`fuzz.tolerated_faults`."
+)
 _NO_POWER_FAILURES = (
     "Without this power failure, a server that never syncs can pass. To test durability, add it to "
     "`fuzz.tolerated_faults`."
@@ -238,7 +241,7 @@ def _describe_other_workloads(base: ResolvedPlan) -> Iterator[str]:
 def _describe_sizes(bases: Sequence[ResolvedPlan]) -> str:
     if sizes := sorted({size for base in bases for size in list_cluster_sizes(base)}):
         return f"cluster sizes: {', '.join(map(str, sizes))}"
-    return "cluster sizes: only the plan's, because `fuzz.cluster_sizes` declares no others"
+    return "cluster sizes: only that of the plan; `fuzz.cluster_sizes` adds others"
 
 
 def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> Iterator[str]:
@@ -247,7 +250,7 @@ def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> 
 
     others = _list_other_faults(bases, searched)
     unsupported = [name for name in others if not any(_is_supported(base, name) for base in bases)]
-    yield from _format_list("  not available for this system", unsupported)
+    yield from _format_list("  faults that the system or its plan does not support", unsupported)
 
 
 def _describe_features(bases: Sequence[ResolvedPlan]) -> Iterator[str]:

@@ -8,20 +8,20 @@ EPISODE_SUMMARIES = {
     "no-faults": "No faults. Concurrent requests race",
     "isolate": "A node is cut off from its peers, but not from its clients",
     "isolate-briefly": "A node is slowed, and then cut off just until another takes over",
-    "pause": "A node is frozen for slightly longer than a failover",
-    "late-leader": "The leader is frozen for slightly less than a failover",
+    "pause": "A node is frozen until another has taken over",
+    "late-leader": "The leader is frozen, but resumes just before another would take over",
     "unheard-leader": (
         "The leader's messages are delayed until it has been replaced, but it still hears the "
         "others"
     ),
-    "slow-replica": "Messages to a node arrive almost as late as the clients' timeout",
+    "slow-replica": "Messages to a node are delayed by almost the clients' timeout",
     "crash": "A node's messages are delayed, and then the node is killed",
     "torn-write": "A node loses power in the middle of a write, and misses many updates",
     "stale-candidate": (
         "A node falls behind, and the others are killed. Only some restart at first, so the "
         "outdated node may be elected"
     ),
-    "stale-restart": "The leader falls behind, all nodes are killed, and it restarts first",
+    "stale-restart": "The leader is cut off, all nodes are killed, and it restarts first",
     "power-failure": "The disks stall, and then all nodes lose power",
     "torn-write-all": (
         "All nodes lose power during their writes, and the followers crash again just after they "
@@ -33,7 +33,7 @@ EPISODE_SUMMARIES = {
     "failed-sync": "Like `failed-write`, but syncs fail",
     "far-behind": (
         "A node is cut off until the others take a snapshot (at most 5 s or 1,200 writes). It "
-        "catches up, and is then made the leader"
+        "catches up, and others are killed until it must lead"
     ),
     "two-services": (
         "A separate coordinator, if the system has one, restarts while a replica is cut off"

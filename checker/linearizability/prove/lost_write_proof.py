@@ -78,7 +78,7 @@ def _describe_age(proof: ProofBuilder, loss: KeyLoss, write: Call, older: Call |
         )
     if replaces_value(loss.updates[0], loss.witnesses[0].result):
         return f"which {proof.name(write)} replaced, and which no client can have stored since"
-    return "which is the initial value, and which no client had stored again"
+    return "as before any write, and no later operation can have restored that state"
 
 
 def _describe_witnesses(proof: ProofBuilder, loss: KeyLoss, write: Call, reads: list[Call]) -> str:

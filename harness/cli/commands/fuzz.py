@@ -104,8 +104,8 @@ def _format_live_schedule(options: CampaignOptions, description: str, seed: int)
     scope = "more" if options.has_default_time else "in all"
     overtime = min(options.max_time, MAX_SHRINK_TIME_S[DriverMode.LIVE] * SECOND)
     return (
-        f"running the standard test, and then plans {description} (seeds from {seed}), "
-        f"for {format_duration(options.max_time)} {scope}\n"
+        "running the standard test, and then plans with random faults, "
+        f"for {format_duration(options.max_time)} {scope} ({description}, first seed {seed})\n"
         "  The last run may end after that time, and shrinking a failure may add up to "
         f"{format_duration(overtime)}."
     )

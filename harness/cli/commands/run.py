@@ -171,7 +171,8 @@ def run_and_print(
 
 def _suggest_verify(run_dir: Path) -> dict[str, str]:
     """Return the field with the `verify` command, for a test whose visits are not repeated."""
-    return {"Verify": f"{format_verify_command(run_dir)}  # once before the fix, and once after it"}
+    advice = "run it now to measure the failure, and again after the fix"
+    return {"Verify": f"{format_verify_command(run_dir)}  # {advice}"}
 
 
 def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:

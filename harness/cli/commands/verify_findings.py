@@ -163,7 +163,8 @@ def _print_goal(progress: VisitsProgress) -> None:
         goal = (
             f"Finding {check.number} ({check.finding.symptom.name}) recurred in "
             f"{describe_rate(check)} of {check.visit.label}, so a fix needs at least "
-            f"{pluralize(check.needed_visits, 'passing visit')}"
+            f"{pluralize(check.needed_visits, 'passing visit')}, on "
+            f"{pluralize(check.needed_clusters, 'cluster')}"
         )
         echo_progress(sanitize_line(goal))
     estimate = format_estimate(progress.time_left_s)

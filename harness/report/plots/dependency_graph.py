@@ -32,7 +32,7 @@ _EVIDENCE_STYLE = ShapeStyle("#F5F6F8", GRID_COLOR, 0.8)
 _RETURN_WIDTH = 20.0  # The space to the left of the boxes.
 _ARROW_INDENT = 16.0  # From the left edge of the boxes, like the next.
 _REASON_INDENT = 28.0
-_EVIDENCE_CAPTION = "forced by"
+_EVIDENCE_CAPTION = "evidence:"
 
 
 def draw_cycle(

@@ -52,7 +52,7 @@ def _format_cell(cell: OverviewCell, *, has_numbers: bool) -> str:
         return cell.text
     text = escape_markdown(f"{cell.mark} {cell.text}".strip())
     if cell.findings and has_numbers:
-        text += f" ({', '.join(map(str, cell.findings))})"
+        text += f" (finding {', '.join(map(str, cell.findings))})"
     return f"**{text}**" if cell.verdict is Verdict.INVALID else text
 
 

@@ -28,8 +28,8 @@ from weaklink.harness.results.saved_table import get_runs_directory
 
 MARKS = {Verdict.VALID: "✓", Verdict.UNKNOWN: "?", Verdict.INVALID: "✗"}
 LEGEND = (
-    "✓ passed, ✗ failed, ? no verdict, - not tested. A time is the episode's longest wait for a "
-    "failover or a recovery."
+    "✓ passed, ✗ failed, ? no verdict, - does not apply. A time is the episode's longest wait "
+    "for a failover or a recovery."
 )
 
 

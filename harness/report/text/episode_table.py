@@ -17,7 +17,7 @@ from weaklink.harness.results.episode_table import (
 
 HEADINGS = ("episode", *(promise.replace("-", " ") for promise in Promise))
 NOT_RUN = "not run"
-PARTLY_RUN = "only partly run"
+PARTLY_RUN = "not all of its visits ran"
 NOT_TESTED = "-"
 # Rows are printed before the later ones are known, so each column fits its usual symptoms.
 _CELL_WIDTHS = (12, 12, 8, 8, 8)
@@ -107,9 +107,9 @@ def describe_episodes(finding: EpisodeFinding) -> str:
 
 def describe_totals(table: EpisodeTable) -> str:
     """Return a phrase such as "3 findings in 15 episodes"."""
+    findings = pluralize(len(table.findings), "finding")
     episodes = pluralize(len(table.rows), "episode")
     if not_run := list_episodes_not_run(table):
         episodes = f"{len(table.rows):,} of {pluralize(len(table.rows) + len(not_run), 'episode')}"
-    if not table.findings:
-        return episodes
-    return f"{pluralize(len(table.findings), 'finding')} in {episodes}"
+        return f"{findings} after {episodes}" if table.findings else episodes
+    return f"{findings} in {episodes}" if table.findings else episodes

@@ -6,6 +6,7 @@ issues and language models.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -124,6 +125,7 @@ MAX_NOTES = 8
 MAX_LINE_CHARS = 240
 MAX_DETAILS_CHARS = 3_000
 
+_NEMESIS_SECTION = re.compile(r"^nemesis:\n(?:[- ].*\n)+", re.MULTILINE)
 _SILENT_NODES_NOTE = (
     "In this run, the nodes printed nothing after their start, so no log explains the failure. "
     "If your program can log more to standard output or standard error, turn that on."
@@ -306,9 +308,9 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
             cause = f"{cause} {own_statements}"
         if anomaly and is_in_service_check(history, failure_time):
             remark = (
-                "The anomaly is among the requests of the service check, which follows "
-                f"{'each episode' if plan.has_episodes else 'the workload'}. That check requires "
-                "only that they are answered, so it may have passed."
+                "The wrong answer was to a request that tests the recovery after "
+                f"{'an episode' if plan.has_episodes else 'the workload'}. For the recovery, any "
+                "answer counts as a success."
             )
             attribution = replace(attribution, reason=f"{attribution.reason} {remark}")
 
@@ -661,6 +663,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
         other_run = shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run
         other_link = f"../{other_run}/{MARKDOWN_FILE}" if has_links else ""
 
+    is_shrunk_run = shrink_summary is not None and not shrunk_command
     is_unpacked = (run_dir / BUNDLE_FILE).exists()
     can_be_packed = (run_dir / GUEST_RECORDING_FILE).exists() and not is_unpacked
     evidence = describe_evidence(report.evidence, brief=True) if report.evidence else {}
@@ -670,6 +673,9 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     evidence.pop("not served", None)  # As in the summary, which has it only with -v.
     if report.errors:
         evidence.pop("errors", None)
+    if report.episode_table.findings:  # The table has the times of each episode.
+        evidence.pop("outage", None)
+        evidence.pop("recovery", None)
     table = report.episode_table
     overview = build_overview(table, run_dir if has_links else None)
     own_errors = [each for each in report.logged_errors if each.run in ("", run_dir.resolve().name)]
@@ -677,6 +683,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     text = _load_markdown_template().render(
         report=report,
         reproduce=_choose_command(report, overview),
+        plan=report.plan if is_shrunk_run else _shorten_plan(report),
         overview=overview,
         episodes=format_overview(overview) if overview.rows else "",
         sections=_render_sections(run_dir, report.sections),
@@ -699,6 +706,17 @@ def _choose_command(report: FailureReport, overview: EpisodeOverview) -> str:
     """Return the command that reproduces a run. That of a later run skips the test's start."""
     commands = [item.finding.command for item in overview.findings if overview.main_link]
     return next(filter(None, commands), report.reproduce)
+
+
+def _shorten_plan(report: FailureReport) -> str:
+    """Return a report's plan, without the faults if they are those of several episodes.
+
+    They would be a third of the report, which already lists the faults before the failure.
+    """
+    table = report.episode_table
+    if len(table.rows) + len(table.unfinished) < 2:
+        return report.plan
+    return _NEMESIS_SECTION.sub("nemesis: ...  # plan.yaml has the episodes\n", report.plan)
 
 
 def _render_sections(run_dir: Path, sections: Mapping[str, object]) -> list[str]:
@@ -733,5 +751,7 @@ def _format_cluster_state(state: ReportedClusterState) -> str:
     node_text = "; ".join(
         f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status
     )
-    fault_text = f"Active faults: {'; '.join(state.faults) or 'none'}."
+    fault_text = (
+        f"Active faults: {'; '.join(state.faults)}." if state.faults else "No fault was active."
+    )
     return f"{node_text}. {fault_text}" if node_text else fault_text

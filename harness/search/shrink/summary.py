@@ -22,7 +22,7 @@ def describe_reduction(
     if shrunk_plan.has_episodes and shrunk_plan.driver is DriverMode.LIVE:  # Its counts vary.
         return (
             f"from {pluralize(_count_episodes(original.plan), 'episode')} to "
-            f"{_count_episodes(shrunk_plan)}, with a time limit of "
+            f"{_count_episodes(shrunk_plan)}, which runs for "
             f"{format_duration(shrunk_plan.time_limit)}"
         )
     has_same_size = (fault_count, op_count) == (original.fault_count, original.op_count)

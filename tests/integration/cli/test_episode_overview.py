@@ -99,6 +99,13 @@ def test_only_the_main_run_numbers_its_findings(runs: list[Path]) -> None:
     assert not number.search(later_report) and "(1)**" not in later_report
 
 
+def test_report_leaves_the_faults_of_several_episodes_to_the_saved_plan(runs: list[Path]) -> None:
+    plan = (runs[0] / "failure.md").read_text().partition("## The plan")[2]
+    assert "plan.yaml" in plan and "kill-n3" not in plan
+    assert "defect: deaf" in plan and "recovery_time: 5s" in plan
+    assert "kill-n3" in json.loads((runs[0] / "failure.json").read_text())["plan"]
+
+
 def test_errors_of_other_clusters_follow_the_findings(runs: list[Path]) -> None:
     first, second, _ = runs
     path = first / "failure.json"

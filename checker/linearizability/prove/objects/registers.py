@@ -90,7 +90,7 @@ class RegisterCells(CellView):
 
     def _observe(self, op: Operation, key: Hashable, value: Any, verb: str) -> CellObservation:
         text = f"{verb} {'no value' if value is None else format_value(value)}{_format_key(key)}"
-        noun = "removal of the value" if value is None else f"write of {format_value(value)}"
+        noun = "delete" if value is None else f"write of {format_value(value)}"
         return CellObservation(op, key, value_key(value), text, noun)
 
     def _list_accesses(self, op: Operation) -> Sequence[KeyAccess | tuple[None, str, Any, Any]]:

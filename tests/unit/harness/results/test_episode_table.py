@@ -99,6 +99,6 @@ def test_text_says_which_episodes_did_not_run_and_keeps_a_name_as_text() -> None
     row = EpisodeRow("iso\x1b[2Jlate", {Promise.ANSWERS: STALE})
     table = EpisodeTable((row,), unfinished=(row.name, "pause"))
     _, isolate, pause = format_table(table)
-    assert "\x1b" not in isolate and isolate.endswith("(only partly run)")
+    assert "\x1b" not in isolate and isolate.endswith("(not all of its visits ran)")
     assert pause.split() == ["pause", "not", "run"]
     assert describe_totals(table) == "1 of 2 episodes"

@@ -194,7 +194,7 @@ def test_fault_that_the_machine_lacks_is_left_out(monkeypatch: pytest.MonkeyPatc
     assert "slow-disk" not in list_searched_faults(ResolvedPlan(plan))
     text = "\n".join(describe_search_space([plan]))
     assert "faults are generated: This machine cannot inject them (no seccomp)" in text
-    assert "not available for this system: membership, replace" in text
+    assert "its plan does not support: membership, replace" in text
 
 
 def test_guest_does_not_need_the_features_of_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:

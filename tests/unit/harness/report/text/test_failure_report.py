@@ -190,7 +190,7 @@ def test_node_whose_restart_aborted_the_run_is_neither_down_nor_paused(
         ReportedNodeState("n2", "", None, ()),
     )
     assert [(fault.end, fault.evidence) for fault in report.faults[1:]] == [
-        (2 * SECOND, "killed 1")
+        (2 * SECOND, "1 node killed")
     ]
 
 

@@ -116,7 +116,7 @@ class NoisyHistory:
         (anomaly,) = result.anomalies
         proof = anomaly.minimal_proof or anomaly.proof
         assert proof.verified and not proof.omitted_op_count
-        assert all(note.startswith("No omitted operation could help") for note in proof.notes)
+        assert all("not shown cannot explain this" in note for note in proof.notes)
         return anomaly
 
 
