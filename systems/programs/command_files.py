@@ -73,17 +73,21 @@ def list_absolute_programs(command: Sequence[str | int]) -> list[str]:
     return [path for path in paths if path.endswith(_SCRIPT_SUFFIXES) or os.access(path, os.X_OK)]
 
 
-def list_named_modules(command: Sequence[str | int]) -> list[str]:
-    """Return the paths of the local Python modules and packages in `-m shop` or `shop.api:app`."""
+def list_named_modules(command: Sequence[str | int], cwd: str = "") -> list[str]:
+    """Return the paths of the Python modules and packages in `-m shop` or `shop.api:app`.
+
+    Only those in `cwd` count, which is by default the current directory.
+    """
     paths = []
     for previous, word in pairwise(" ".join(map(str, command)).split()):
         name = parse_module_name(word).partition(".")[0]
         if not name or not (previous == "-m" or re.search(r":[A-Za-z_]", word)):
             continue
-        if os.path.isfile(f"{name}.py"):
-            paths.append(os.path.abspath(f"{name}.py"))
-        elif os.path.isdir(name) and any(Path(name).glob("*.py")):
-            paths.append(os.path.abspath(name))
+        path = os.path.abspath(os.path.join(cwd, name))
+        if os.path.isfile(f"{path}.py"):
+            paths.append(f"{path}.py")
+        elif os.path.isdir(path) and any(Path(path).glob("*.py")):
+            paths.append(path)
     return paths
 
 

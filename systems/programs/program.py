@@ -388,8 +388,7 @@ class ProgramSystem(ExternalSystem):
             commands.append(options.membership.command)
         for command in (*commands, *self._operations.list_host_commands()):
             paths += list_named_files(command, self._files, self._cwd)
-            if not self._cwd:
-                paths += list_named_modules(command)
+            paths += list_named_modules(command, self._cwd)
         return tuple(dict.fromkeys(paths))
 
     def _find_python_variables(self, node: NodeAddress, arguments: Sequence[str]) -> dict[str, str]:
@@ -830,5 +829,7 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
 def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str], cwd: str) -> str:
     files = [arg for arg in resolved_command if os.path.isfile(os.path.join(cwd, arg))]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
+    if modules and files == [resolved_command[0]]:  # That is only an interpreter of the project.
+        files = []
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
     return Path((files or modules or exec_targets or resolved_command)[0]).stem

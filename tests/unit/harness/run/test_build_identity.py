@@ -67,6 +67,23 @@ def test_digest_covers_the_modules_that_a_script_imports(source: str) -> None:
     assert [path for path, _ in edited.programs.items() - first.programs.items()] == ["log.py"]
 
 
+@pytest.mark.parametrize("cwd", ["", ".", "project"])
+def test_digest_covers_a_package_that_runs_as_a_module(cwd: str) -> None:
+    source = Path(cwd, "store/routers/log.py")
+    source.parent.mkdir(parents=True)
+    for name in ("store/main.py", "store/routers/log.py", "python"):
+        Path(cwd, name).write_text("")
+    system = {"command": ["./python", "-m", "store.main", "{client}"], "client": CLIENT}
+    if cwd:
+        system["cwd"] = cwd
+    plan = {"system": system, "workload": "register", "driver": "live"}
+    first = identify(plan)
+    assert first.name == "store"
+
+    source.write_text("# Edited.")
+    assert identify(plan).has_other_programs(first)
+
+
 @pytest.mark.parametrize(
     ("name", "mode", "command"),
     [
