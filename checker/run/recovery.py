@@ -380,14 +380,20 @@ class RecoveryVerdict:
 
     def _describe_excess(self) -> str:
         limit = format_duration(self._limit)
-        return f"more than {limit}" if self._allow_late_recovery else f"over the limit of {limit}"
+        return (
+            f"which is slow (over {limit})"
+            if self._allow_late_recovery
+            else f"over the limit of {limit}"
+        )
 
     def _report_late_recovery(
         self, message: str, healed_at: Nanos, recovery_ns: Nanos
     ) -> Violation | None:
         """Return the violation of a declared limit. Without one, only add a warning."""
         if self._allow_late_recovery:
-            self._data["warning"] = f"{message}. To make this a failure, set `recovery_time`"
+            self._data["warning"] = (
+                f"{message}. To make this a failure, add `recovery_time` to the plan"
+            )
             return None
         message = f"the system {message}"
         rule = FindingCode.RECOVERED_LATE.rule.reword(headline=message)

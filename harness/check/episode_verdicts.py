@@ -240,10 +240,7 @@ def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:
         awaited = "failover"
     if not wait:
         return ""
-    return (
-        f"stopped waiting for the {awaited} after {format_duration(wait)}, because an earlier "
-        f"{awaited} had failed"
-    )
+    return f"waited only {format_duration(wait)} for a {awaited}, because an earlier visit had none"
 
 
 def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:

@@ -35,11 +35,13 @@ class EpisodeCell(Struct, frozen=True, omit_defaults=True):
     def merge(self, other: EpisodeCell) -> EpisodeCell:
         """Return the cell of two visits."""
         times = [time for time in (self.time_ns, other.time_ns) if time is not None]
-        return EpisodeCell(
-            worst_verdict([self.verdict, other.verdict]),
-            _join_distinct(self.symptoms, other.symptoms),
-            max(times, default=None),
-        )
+        verdict = worst_verdict([self.verdict, other.verdict])
+        # What left one visit without a verdict adds nothing to a violation in the other.
+        symptoms = [
+            () if verdict is Verdict.INVALID and cell.verdict is Verdict.UNKNOWN else cell.symptoms
+            for cell in (self, other)
+        ]
+        return EpisodeCell(verdict, _join_distinct(*symptoms), max(times, default=None))
 
 
 class EpisodeRow(Struct, frozen=True):

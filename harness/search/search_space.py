@@ -48,7 +48,7 @@ from weaklink.nemesis.scenarios.tolerated_faults import (
 _REQUIRED_OPTIONS = {PACKET.name: {"loss": 0.1}}
 _NOT_DECLARED = (
     "These faults are off by default. If the system should tolerate them, add them to "
-    "`fuzz.tolerated_faults`."
+    "`fuzz.tolerated_faults`. The manual's faults.md describes each."
 )
 _NO_POWER_FAILURES = (
     "Without this power failure, a server that never syncs can pass. To test durability, add it to "

@@ -74,11 +74,11 @@ def _describe_age(proof: ProofBuilder, loss: KeyLoss, write: Call, older: Call |
     if older:
         return (
             f"the value of {proof.name(older)}, which ended before {proof.name(write)} began. No "
-            "later write can have stored that value again"
+            "later request of a client accounts for that value"
         )
     if replaces_value(loss.updates[0], loss.witnesses[0].result):
         return f"which {proof.name(write)} replaced, and which no client can have stored since"
-    return "as before any write, and no later operation can have restored that state"
+    return "as before any write, and no later request of a client accounts for that"
 
 
 def _describe_witnesses(proof: ProofBuilder, loss: KeyLoss, write: Call, reads: list[Call]) -> str:

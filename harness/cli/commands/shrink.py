@@ -47,7 +47,7 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
         else:
             echo(f"no smaller failing plan was found in {runs}: the plan is unchanged")
         if shrunk.reason:
-            echo(f"a candidate failed, but not in a new process: {shrunk.reason}")
+            echo(f"a smaller plan had the failure too, but that was not confirmed: {shrunk.reason}")
         if shrunk.rate:
             echo(f"with other seeds, it fails in {shrunk.rate}")
         if shrunk.ran_out_of_time:

@@ -147,7 +147,9 @@ def _complete_counts(test: FailedTest, options: CampaignOptions) -> set[int]:
     before = _count_recurrences(test)
     if min(test.list_failure_counts()) >= WANTED_FAILURES:
         return set()
-    echo_progress("The program has not changed, so this first measures how often it fails")
+    echo_progress(
+        "The files that the plan names have not changed, so this first measures the failure"
+    )
     repeat_with_progress(test, may_be_fixed=True)
     return set(_count_recurrences(test) - before)
 
@@ -210,9 +212,9 @@ def _get_exit_code(verdict: FixVerdict | None) -> int:
 
 def _describe_build(build: ProgramBuild, failed_build: ProgramBuild) -> str:
     if build.has_same_programs(failed_build):
-        return f"{build}; the code has not changed since the failure"
+        return f"{build}; the same checksum as at the failure"
     if build.has_other_programs(failed_build):
-        return f"{build}; the code has changed since the failure"
+        return f"{build}; the program has changed since the failure"
     return str(build)
 
 

@@ -66,7 +66,7 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
     limit = format_estimate(choose_repeat_time_s(test))
     echo_progress(
         "\nThe test is over. `weaklink verify` needs to know how often each finding recurs, so\n"
-        f"that is now measured, for {limit} or less. Do not change the program meanwhile.\n"
+        f"that is now measured, usually within {limit}. Do not change the program meanwhile.\n"
         "Ctrl-C skips this step.",
         err=not prints_result,
     )
@@ -104,11 +104,13 @@ def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
     """Say why `verify` will not decide on a finding, and what the user can do before the fix."""
     if check.verdict is FixVerdict.TOO_LONG:
         estimate = format_estimate(estimate_time_s(test, [check]))
-        return f"`verify` skips it unless you raise --max-time, because it needs {estimate}"
-    if check.finding.verdict is not Verdict.INVALID:
-        return "too rare for `verify` to confirm a fix"
+        obstacle = f"too rare for `verify`, which would need {estimate}, more than its --max-time"
+    else:
+        obstacle = "too rare for `verify` to confirm a fix"
+    if check.finding.verdict is not Verdict.INVALID:  # Only a violation can be shrunk.
+        return obstacle
     command = format_shrink_command(check.visit.run_dir)
-    return f"too rare for `verify`; before the fix, `{command}` may make it more frequent"
+    return f"{obstacle}; before the fix, `{command}` may make it more frequent"
 
 
 def describe_rate(check: FindingCheck) -> str:

@@ -741,13 +741,14 @@ def _load_markdown_template() -> Template:
 
 def _format_cluster_state(state: ReportedClusterState) -> str:
     """Format a cluster state, as in "n1: leader, term 2; n2 n3: follower, term 3"."""
+    fault_names = {label.partition(" ")[0] for label in state.faults}  # They are listed anyway.
     nodes_by_status: dict[str, list[str]] = {}
     for node_state in state.nodes:
         term = f"term {node_state.term}" if node_state.term else ""
         role = f"was {node_state.role}" if node_state.is_from_before_restart else node_state.role
-        nodes_by_status.setdefault(
-            ", ".join(filter(None, [role, term, *node_state.faults])), []
-        ).append(node_state.node)
+        conditions = [name for name in node_state.faults if name not in fault_names]
+        status = ", ".join(filter(None, [role, term, *conditions]))
+        nodes_by_status.setdefault(status, []).append(node_state.node)
     node_text = "; ".join(
         f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status
     )

@@ -58,7 +58,7 @@ def test_second_failure_to_recover_gets_a_short_wait_and_is_a_repetition() -> No
     (finding,) = result.episode_table.findings
     assert (finding.symptom, finding.episodes) == (NO_RECOVERY, ("crash", "again"))
     remarks = [row.remarks for row in result.episode_table.rows]
-    remark = "stopped waiting for the recovery after 2 s, because an earlier recovery had failed"
+    remark = "waited only 2 s for a recovery, because an earlier visit had none"
     assert remarks == [(), (remark,)]
 
 
@@ -139,9 +139,7 @@ def test_missing_failover_ends_its_run_and_is_awaited_only_once(
     assert (finding.symptom, finding.episodes) == (NO_FAILOVER, ("pause",))
     for row in result.episode_table.rows[1:]:  # A failover may only have been slower than the wait.
         assert row.cells[Promise.FAILOVER].symptoms == ()
-        assert row.remarks == (
-            "stopped waiting for the failover after 2 s, because an earlier failover had failed",
-        )
+        assert row.remarks == ("waited only 2 s for a failover, because an earlier visit had none",)
     assert (len(runs), result.episode_table.unfinished) == (3, ())
     assert result.exit_code == EXIT_UNKNOWN
     healed = [run.last_visit.outcome.healed_at for run in runs]

@@ -128,7 +128,17 @@ class ArrowWriter:
         else:
             yield f"{seen}, but {self._describe_conflict(order)}"
             yield f"No {noun} can have come between them" + (f", and {facts}" if facts else "")
-        yield f"So {earlier} must come before {later}"
+        if len(order.sources) == 1:
+            yield f"{self._describe_exclusion(order)}, so {earlier} must come before {later}"
+        else:
+            yield f"So {earlier} must come before {later}"
+
+    def _describe_exclusion(self, order: InferredOrder) -> str:
+        """Say that the conflicting operation is not between an observation and its only source."""
+        assert order.conflict is not None and order.observation is not None
+        source = self._name(order.sources[0])
+        reader = self._name(order.observation.op)
+        return f"{self._name(order.conflict.op)} cannot come between {source} and {reader}"
 
     def _describe_sources(self, observation: CellObservation, sources: Sequence[Operation]) -> str:
         noun = observation.source_noun

@@ -48,6 +48,12 @@ def test_missed_effect_is_qualified_unless_every_visit_missed_it() -> None:
     assert row.list_remarks() == ["in some visits, no tear", "no snapshot"]
 
 
+def test_violation_replaces_the_text_of_an_unknown_visit() -> None:
+    unknown = EpisodeCell(Verdict.UNKNOWN, ("none",))
+    assert unknown.merge(STALE) == STALE.merge(unknown) == STALE
+    assert unknown.merge(OK) == unknown
+
+
 def test_failed_row_does_not_say_what_it_missed() -> None:
     row = EpisodeRow("tear", {Promise.ANSWERS: OK}, remarks=("load",), missed_effects={"a": True})
     assert row.list_remarks() == ["load", "a"]

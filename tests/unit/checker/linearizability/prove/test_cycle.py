@@ -174,7 +174,7 @@ def test_cycle_passes_through_both_readers_who_disagree() -> None:
     ]
     assert anomaly.proof.edges[1].reason == (
         "F read 2, and B is the only write of 2. But D read 1, and D finished before F began. "
-        "So D must come before B."
+        "D cannot come between B and F, so D must come before B."
     )
 
 
