@@ -285,8 +285,6 @@ class EpisodePacer:
         if stops_nodes and not has_own_targets(entry) and self._stopped_nodes & set(result.nodes):
             yield from self._recover_briefly(result)
 
-        if self._can_inspect and is_first and list_names([target], NameKind.ROLE):
-            yield from self._waits.for_current_roles()  # The previous visit may have changed them.
         roles = dict(self._observer.roles)
         steps = part.injections.begin(target, part.duration, **self._list_details(entry))
         yield PackageThread(gen.to_generator(steps), package.name)
@@ -321,6 +319,8 @@ class EpisodePacer:
 
     def _choose_first_target(self, visit: EpisodeVisit) -> Script[Target]:
         """Return the target of a visit, with a node in place of each rank."""
+        if self._can_inspect and list_names([visit.target], NameKind.ROLE):
+            yield from self._waits.for_current_roles()  # The previous visit may have changed them.
         self._rank = _find_rank(visit.target)
         ranks = dict.fromkeys(list_names([visit.target], NameKind.RANK))
         if not ranks:
