@@ -61,6 +61,9 @@ CLUSTER_LENGTHS = (LATER_TIME_LIMIT, 8 * SECOND, 16 * SECOND)
 # No cluster starts once the repetitions have taken as long as the test, or this long if that is
 # more. It suffices for several findings of a server that starts in seconds.
 MIN_REPEAT_TIME_S = 120
+# A finding that every visit shows is repeated until it has this many failures, even after that
+# time. After 2 of 2, a fix needs 230 passing visits, and after 5 of 5 only 54.
+MIN_FAILURES = 5
 _SEED_COUNT = 1_000_000_000
 
 
@@ -83,7 +86,7 @@ class FailedVisit(Struct):
         run_dir: The run.
         findings: All that are to be verified, by their numbers. Each names this run and visit.
         counts: How often they have recurred.
-        shown: The numbers of those that it showed in the test.
+        shown: The numbers of those that it showed in the test, or else in its repetitions.
     """
 
     run_dir: Path
@@ -104,6 +107,10 @@ class FailedVisit(Struct):
     def track_visits(self, number: int) -> FixTracker:
         """Return what decides how many passing visits show that a finding is fixed."""
         return track_across_builds(self.count_failed(number), self.counts.row.decided)
+
+    def is_frequent(self, number: int) -> bool:
+        """Return whether a finding has recurred in at least half of the repetitions."""
+        return 2 * self.count_failed(number) >= self.counts.row.decided > 0
 
     def count_needed(self, number: int) -> tuple[int, int]:
         """Return how many visits must pass after a finding that has recurred, on how many clusters.
@@ -254,13 +261,15 @@ def _group_by_visit(
     for seen in (*findings.values(), *occurrences):
         shown = {number for number, finding in findings.items() if finding.is_repeated_by(seen)}
         place = (seen.run, seen.visit)
-        if shown and place not in visits:
+        if place not in visits:
             run_dir = runs_dir / seen.run
             placed = {number: _place_finding(finding, seen) for number, finding in findings.items()}
             visits[place] = FailedVisit(run_dir, placed, _load_counts(run_dir, seen.visit))
-        if shown:
-            visits[place].shown |= shown
-    return list(visits.values())
+        visits[place].shown |= shown
+    for visit in visits.values():
+        if not visit.shown:  # It had other findings, but its repetitions may have shown these.
+            visit.shown = {number for number in findings if visit.count_failed(number)}
+    return [visit for visit in visits.values() if visit.shown]
 
 
 def _place_finding(finding: EpisodeFinding, other: EpisodeFinding) -> EpisodeFinding:
@@ -281,7 +290,7 @@ def shows_finding(result: RunResult, finding: EpisodeFinding) -> bool:
 
 
 def choose_repeat_time_s(test: FailedTest) -> float:
-    """Return the time after which no further cluster starts to repeat the visits of a test."""
+    """Return the time after which the repetitions of a test's visits normally end."""
     return max(MIN_REPEAT_TIME_S, test.duration_s)
 
 
@@ -305,18 +314,32 @@ def repeat_failed_visits(
     end_s = time.monotonic() + choose_repeat_time_s(test)
     repeaters = [_VisitRepeater(visit, may_be_fixed=may_be_fixed) for visit in test.visits]
     spent_s = dict.fromkeys(test.numbers, 0.0)
-    while spent_s and time.monotonic() < end_s:
-        number = min(spent_s, key=spent_s.__getitem__)
+
+    def needs_cluster(number: int) -> bool:
+        """Decide anew each time, because another finding's visit may begin to show this one."""
+        if not any(each.may_show(number) for each in repeaters):
+            return False
+        is_late = time.monotonic() >= end_s
+        return not _has_enough(test.choose_visit(number), number, is_late=is_late)
+
+    while numbers := list(filter(needs_cluster, spent_s)):
+        number = min(numbers, key=spent_s.__getitem__)
         candidates = [each for each in repeaters if each.may_show(number)]
-        if not candidates or test.choose_visit(number).count_failed(number) >= WANTED_FAILURES:
-            del spent_s[number]
-            continue
         repeater = max(candidates, key=lambda each: each.estimate_rate(number))
         on_progress(repeater.visit, number)
         start_s = time.monotonic()
         if not repeater.run_cluster(number, test.build):
             return
         spent_s[number] += time.monotonic() - start_s
+
+
+def _has_enough(visit: FailedVisit, number: int, *, is_late: bool) -> bool:
+    """Return whether a finding needs no further cluster. `is_late` says that the time is up."""
+    failed = visit.count_failed(number)
+    if not is_late:
+        return failed >= WANTED_FAILURES
+    always_fails = 0 < failed == visit.counts.row.decided
+    return failed >= MIN_FAILURES or not always_fails
 
 
 class _VisitRepeater:
@@ -364,7 +387,8 @@ class _VisitRepeater:
 
         shown = [finding for finding in visit.findings.values() if shows_finding(result, finding)]
         self._counts = self._counts.add_run(result, shown)
-        self._misses[number] = 0 if visit.findings[number] in shown else self._misses[number] + 1
+        self._misses[number] += 1
+        self._misses |= {other: 0 for other, finding in visit.findings.items() if finding in shown}
         self._may_be_fixed = self._may_be_fixed and not shown
         if not self._may_be_fixed:
             visit.counts = self._counts

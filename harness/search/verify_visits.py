@@ -74,6 +74,7 @@ class FindingCheck(Struct):
         spent_s: How long all its clusters took.
         has_test_passed: Whether the whole test then had no finding at all.
         recurrence: The first occurrence of its symptom with the current build, if any.
+        obstacle: The new finding that has prevented a verdict, if any.
         verdict: None while it is open.
     """
 
@@ -88,6 +89,7 @@ class FindingCheck(Struct):
     spent_s: float = 0
     has_test_passed: bool = False
     recurrence: EpisodeFinding | None = None
+    obstacle: EpisodeFinding | None = None
     verdict: FixVerdict | None = None
 
     @property
@@ -400,8 +402,9 @@ class _VisitSource(CaseSource[VisitsResult]):
             check.spent_s += result.duration_s
             if self._has_only_known_findings(result):
                 check.cut_short += 1
-            if self._has_new_violation(result):
+            if obstacle := self._find_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
+                check.obstacle = obstacle
             elif passed := self._count_passes(result, check.finding):
                 check.passed_visits += passed
                 check.passed_clusters += 1
@@ -430,8 +433,9 @@ class _VisitSource(CaseSource[VisitsResult]):
         for check in self._checks:
             check.has_test_passed = result.exit_code == EXIT_OK
         for check in self._open_checks:
-            if self._has_new_violation(result):
+            if obstacle := self._find_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
+                check.obstacle = obstacle
             elif result.exit_code == EXIT_OK or self._has_covered(result, check.finding):
                 check.verdict = FixVerdict.FIXED
             elif is_last_attempt:
@@ -457,8 +461,9 @@ class _VisitSource(CaseSource[VisitsResult]):
             if not any(known.is_repeated_by(finding) for known in self._known)
         ]
 
-    def _has_new_violation(self, result: RunResult) -> bool:
-        return any(each.verdict is Verdict.INVALID for each in self._list_new_findings(result))
+    def _find_new_violation(self, result: RunResult) -> EpisodeFinding | None:
+        new_findings = self._list_new_findings(result)
+        return next((each for each in new_findings if each.verdict is Verdict.INVALID), None)
 
     def _has_only_known_findings(self, result: RunResult) -> bool:
         has_findings = bool(result.episode_table.findings) and not result.error

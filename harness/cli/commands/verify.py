@@ -303,10 +303,13 @@ def _explain_check(
                 "Reason": "the same symptom occurred in another form, as the run above shows",
                 "Next": "it may have a second cause; fix that too, and repeat this command",
             }
-        case FixVerdict.OTHER_FAILURE:
-            return _explain_interruption(check.verdict, describe_passes(check), options) | {
-                "Next": "fix that one too; if it is an older bug, you can instead run the whole "
-                "test without your fix, so that `verify` knows it"
+        case FixVerdict.OTHER_FAILURE if check.obstacle:
+            name = sanitize_line(check.obstacle.symptom.name)
+            return {
+                "Reason": f"a new finding ({name}) may hide this one, or share its cause",
+                "So far": describe_passes(check),
+                "Next": "fix the new finding too. If your edit did not cause it, you can instead "
+                "undo the edit, run the whole test, and redo the edit",
             }
         case FixVerdict.STILL_FAILING if check.passed_visits:
             visits = pluralize(check.passed_visits, "passing visit")
@@ -329,7 +332,13 @@ def _explain_check(
                 f"{pluralize(check.needed_visits, 'passing visit')}, which take "
                 f"{format_estimate(estimate_time_s(test, [check]))}"
             )
-            return _explain_refusal(goal, check.visit.run_dir, options)
+            fields = _explain_refusal(goal, check.visit.run_dir, options)
+            if check.visit.is_frequent(check.number):
+                fields["Next"] = (
+                    "raise --max-time, or run this command once without the fix, to measure more "
+                    "visits"
+                )
+            return fields
     return _explain_interruption(check.verdict, describe_passes(check), options)
 
 

@@ -104,6 +104,11 @@ def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
     """Say why `verify` will not decide on a finding, and what the user can do before the fix."""
     if check.verdict is FixVerdict.TOO_LONG:
         estimate = format_estimate(estimate_time_s(test, [check]))
+        if check.visit.is_frequent(check.number):
+            return (
+                f"`verify` would need {estimate}, because few visits were measured; "
+                "run `weaklink verify` before the fix, to measure more"
+            )
         obstacle = f"too rare for `verify`, which would need {estimate}, more than its --max-time"
     else:
         obstacle = "too rare for `verify` to confirm a fix"

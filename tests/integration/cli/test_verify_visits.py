@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -27,7 +30,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.visit_counts import VISIT_COUNTS_FILE
-from weaklink.harness.search.failed_visits import WANTED_FAILURES, load_failed_test
+from weaklink.harness.search.failed_visits import MIN_FAILURES, WANTED_FAILURES, load_failed_test
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
 
 EPISODES = ("first", "second", "third")
@@ -86,6 +89,9 @@ class Project:
             return suite, results
 
         monkeypatch.setattr("weaklink.harness.search.failed_visits.MIN_REPEAT_TIME_S", 10**6)
+        # The findings share the time, so a real clock would decide which is repeated next.
+        clock = SimpleNamespace(monotonic=count().__next__)
+        monkeypatch.setattr("weaklink.harness.search.failed_visits.time", clock)
         monkeypatch.setattr(EpisodeStage, "_run_visit", visit_and_fail)
         monkeypatch.setattr("weaklink.harness.run.run_plan.start_checks", check)
         monkeypatch.setattr("weaklink.harness.run.run_plan.identify_build", identify_build)
@@ -235,6 +241,42 @@ def test_finding_may_be_measured_in_the_visit_of_another(project: Project) -> No
     test = load_failed_test(LATEST)
     assert test and test.choose_visit(2) is test.choose_visit(1)
     assert min(test.list_failure_counts()) >= WANTED_FAILURES
+
+
+def test_later_finding_alone_keeps_the_measurement_from_the_visit_of_another(
+    project: Project,
+) -> None:
+    def bug(episode: str, number: int) -> str:
+        cluster = len(project.clusters)
+        if episode == "third" and cluster == 2:
+            return DUPLICATE
+        return (DUPLICATE, STALE)[cluster % 2] if episode == "first" else ""
+
+    project.fail(bug)
+    test = load_failed_test(LATEST)
+    assert test
+    later_run = LATEST.resolve().with_name(test.known[1].run)
+    project.edit(in_episodes())
+    assert project.verify(run=str(later_run)) == EXIT_OK
+    assert project.list_verdicts() == ["FIXED"]
+
+
+@pytest.mark.parametrize(("always_fails", "failures"), [(True, MIN_FAILURES), (False, 1)])
+def test_only_a_finding_that_always_recurs_is_measured_after_the_time_is_up(
+    project: Project, monkeypatch: pytest.MonkeyPatch, always_fails: bool, failures: int
+) -> None:
+    def bug(episode: str, number: int) -> str:
+        is_failing = always_fails or number > 1
+        return STALE if episode == "third" and is_failing else ""
+
+    def read_clock() -> float:
+        """Let the time run out during the first repetition."""
+        return 0 if len(project.clusters) < 2 else math.inf
+
+    clock = SimpleNamespace(monotonic=read_clock)
+    monkeypatch.setattr("weaklink.harness.search.failed_visits.time", clock)
+    project.fail(bug)
+    assert count_failures() == [failures]
 
 
 def test_fix_of_only_the_first_episode_is_no_fix(project: Project) -> None:
