@@ -62,7 +62,7 @@ FAILOVER_REMEDY = (
     "They were a majority, so they should have taken over. Check whether they elect a new leader, "
     "and whether they block on calls to the missing node. If the system is not meant to fail over, "
     f"set {_NO_FAILOVER} in the plan. An outage alone gives the verdict UNKNOWN; to make it FAIL, "
-    "set `max_outage` in `limits`."
+    "add a limit such as `limits: {max_outage: 10s}` to the plan."
 )
 _ROLE_REMEDY = (
     "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "

@@ -261,9 +261,8 @@ def find_longest_outage(
 def describe_sparse_failures(scope: str, series: Outage) -> str:
     """Describe a series of failures that is too sparse to prove an outage."""
     return (
-        f"every request for {scope} failed for {format_duration(series.length)}, from "
-        f"{format_duration(series.start)}, but these requests were far apart, so the system may "
-        "have worked between them"
+        f"all requests for {scope} failed for {format_duration(series.length)}, from "
+        f"{format_duration(series.start)}, but too few were sent to call that an outage"
     )
 
 

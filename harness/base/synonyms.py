@@ -48,6 +48,7 @@ SYNONYMS = (
     SynonymEntry("recovery_time", "cooldown quiesce"),
     SynonymEntry("silent_wipe", "announced", "with the opposite value"),
     SynonymEntry("driver", "mode backend"),
+    SynonymEntry("environment", "env env_vars"),
     SynonymEntry("spellings", "lookup upsert savepoints", "as in `spellings: [scan, savepoints]`"),
     SynonymEntry("sim", "simulation simulated simulator"),
     SynonymEntry("live", "real"),

@@ -201,7 +201,7 @@ def format_other_errors(
     runs_dir = get_runs_directory(run_dir) if run_dir else None
     lines = describe_other_errors(errors, table, run_dir, runs_dir)
     if lines and table.findings:
-        return ["Errors in the logs that belong to no finding:", *(f"  {line}" for line in lines)]
+        return ["Other errors in the logs:", *(f"  {line}" for line in lines)]
     return format_field_lines("Logged", lines)
 
 

@@ -254,9 +254,10 @@ def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]
     """Return sentences about the faults that a correct system may not tolerate."""
     text = ""
     if severe_faults := sorted({fault.caveat for fault in applied_faults if fault.caveat}):
+        actions = join_with_conjunction(severe_faults, "and")
         text += (
-            f" The test {' and '.join(severe_faults)} on purpose. If the system need not survive "
-            "that, test it without such faults, and see whether the failure remains."
+            f" The test {actions} on purpose. If the system need not survive that, test it "
+            "without such faults, and see whether the failure remains."
         )
     if NoteCode.DIRECTORY_CHANGES_UNDONE in note_codes:
         text += _STRICT_DIRECTORIES_CAVEAT

@@ -99,7 +99,7 @@ def describe_episodes(finding: EpisodeFinding) -> str:
     """Return the visit that first showed a finding, and the other episodes that showed it."""
     text = finding.visit or "before the first episode"
     if finding.visit and finding.precedes_faults:
-        text += " before any fault"
+        text += " (before any fault was injected, so it needs none)"
     if others := finding.episodes[1:]:
         text += f", and also {join_truncated(others)}"
     return sanitize_line(text)

@@ -185,5 +185,5 @@ def test_finding_says_whether_it_preceded_every_fault() -> None:
     workload = {"name": "register", "keys": 1, "round_robin_reads": True}
     early, _ = run_series(make_plan(QUIET | {"at": "6s"}, workload=workload, **lagging))
     late, _ = run_series(make_stale_plan(ISOLATE_LEADER))
-    assert describe_episodes(early.episode_table.findings[0]).endswith(" before any fault")
+    assert "before any fault" in describe_episodes(early.episode_table.findings[0])
     assert "before" not in describe_episodes(late.episode_table.findings[0])
