@@ -504,7 +504,7 @@ def explain_failed_baseline(ledger: RequestLedger) -> Violation | Finding:
             "unlimited` in the workload."
         )
     return FindingCode.BASELINE_FAILED.finding(
-        f"the first requests never succeeded, so nothing was tested: {message}",
+        f"the first requests did not work, so nothing was tested: {message}",
         remedy=remedy,
         operation=failure.operation,
     )

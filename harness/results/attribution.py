@@ -403,7 +403,7 @@ def find_ruled_out_causes(
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clock skew did not distort the history: Weaklink timed all operations itself."
     if anomaly is not None and anomaly.proof.verified:
-        yield ("The checker's result was confirmed by a second check of only the operations above.")
+        yield "The checker's result was confirmed by a second check of only the operations above."
     has_unexplained_exit = any(
         outcome.has_code(GapCode.MEMBER_EXIT_UNEXPLAINED) for outcome in outcomes.values()
     )

@@ -108,9 +108,10 @@ class FailedVisit(Struct):
         """Return what decides how many passing visits show that a finding is fixed."""
         return track_across_builds(self.count_failed(number), self.counts.row.decided)
 
-    def is_frequent(self, number: int) -> bool:
-        """Return whether a finding has recurred in at least half of the repetitions."""
-        return 2 * self.count_failed(number) >= self.counts.row.decided > 0
+    def lacks_repetitions(self, number: int) -> bool:
+        """Return whether a finding has too few failures, although it recurs in most visits."""
+        failed = self.count_failed(number)
+        return failed < WANTED_FAILURES and 2 * failed > self.counts.row.decided
 
     def count_needed(self, number: int) -> tuple[int, int]:
         """Return how many visits must pass after a finding that has recurred, on how many clusters.

@@ -41,7 +41,7 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
         )
     if summarized:
         if any(BUSIEST in visit.target_text for visit in visits):
-            yield "The plan has no `role`, so the busiest node is treated as the leader."
+            yield "The nodes report no roles, so the busiest one is treated as the leader."
         yield "A failover is the time that the other nodes need to take over from a lost one."
         yield "Add -v to see the faults of each episode, with their nodes and durations."
     yield from _explain_steps([visit for visit in visits if visit.name not in summarized])

@@ -333,7 +333,7 @@ def _explain_check(
                 f"{format_estimate(estimate_time_s(test, [check]))}"
             )
             fields = _explain_refusal(goal, check.visit.run_dir, options)
-            if check.visit.is_frequent(check.number):
+            if check.visit.lacks_repetitions(check.number):
                 fields["Next"] = (
                     "raise --max-time, or run this command once without the fix, to measure more "
                     "visits"

@@ -104,12 +104,12 @@ def _describe_obstacle(test: FailedTest, check: FindingCheck) -> str:
     """Say why `verify` will not decide on a finding, and what the user can do before the fix."""
     if check.verdict is FixVerdict.TOO_LONG:
         estimate = format_estimate(estimate_time_s(test, [check]))
-        if check.visit.is_frequent(check.number):
+        if check.visit.lacks_repetitions(check.number):
             return (
-                f"`verify` would need {estimate}, because few visits were measured; "
+                f"`verify` would take {estimate}, because few visits were measured; "
                 "run `weaklink verify` before the fix, to measure more"
             )
-        obstacle = f"too rare for `verify`, which would need {estimate}, more than its --max-time"
+        obstacle = f"`verify` would take {estimate}, which exceeds its default --max-time"
     else:
         obstacle = "too rare for `verify` to confirm a fix"
     if check.finding.verdict is not Verdict.INVALID:  # Only a violation can be shrunk.

@@ -398,15 +398,21 @@ def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: P
     assert "has now passed once" in project.output
 
 
-def test_what_cannot_finish_does_not_start(project: Project) -> None:
-    project.fail(in_episodes(second=STALE))
+@pytest.mark.parametrize(("failures", "advice"), [(2, "measure more"), (8, "weaklink shrink")])
+def test_what_cannot_finish_does_not_start(
+    project: Project, monkeypatch: pytest.MonkeyPatch, failures: int, advice: str
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("weaklink.harness.search.failed_visits.WANTED_FAILURES", failures)
+        project.fail(in_episodes(second=STALE))
     path = LATEST / VISIT_COUNTS_FILE
     saved = json.loads(path.read_text())
     saved["visits"][0]["times"] |= {"visits_s": 12 * 3600, "setup_s": 0}
     path.write_text(json.dumps(saved))
     project.edit(in_episodes())
     assert project.verify() == EXIT_CANNOT_TELL
-    assert not project.clusters and "about 3 days" in project.output
+    assert not project.clusters and " days" in project.output
+    assert advice in project.output
 
 
 def test_verify_measures_what_a_hurried_test_has_left_out(project: Project) -> None:

@@ -156,7 +156,7 @@ def test_finding_in_the_baseline_does_not_hide_why_no_episode_ran() -> None:
     stale_read = EpisodeFinding(STALE_READ, Verdict.INVALID, ("crash",), Disturbance.NONE, "stale")
     result = replace(result, episode_table=replace(result.episode_table, findings=(stale_read,)))
     plan = build_script_plan(refuse_new_keys, nemesis=[CRASH]).plan
-    assert "first requests never succeeded" in format_run_summary(result, plan)
+    assert "first requests did not work" in format_run_summary(result, plan)
 
 
 def test_outage_of_a_follower_is_not_dated_back_to_its_refusals() -> None:
