@@ -128,6 +128,8 @@ class ServiceObserver:
         if role := parse_role_report(event):
             self.reported_roles.add(role[0])
             self.roles[event.node] = role[0]
+        elif event.f == "role":  # A program has answered with a word that its plan does not map.
+            self.roles.pop(event.node, None)
         elif event.f == "state" and event.value == NODE_LOST:
             self.lost_nodes.add(event.node)
 

@@ -144,10 +144,14 @@ def _aim_at_roles(fault: ComponentSpec, history: History) -> ComponentSpec:
 
 
 def _find_roles(history: History, time: Nanos) -> Mapping[NodeId, str]:
-    roles = {}
+    roles: dict[NodeId, str] = {}
     for op in history.observations("role"):
-        if op.time <= time and op.node and (report := parse_role_report(op)):
+        if op.time > time or not op.node:
+            continue
+        if report := parse_role_report(op):
             roles[op.node] = report[0]
+        else:  # It has a role that the plan does not map.
+            roles.pop(op.node, None)
     return roles
 
 

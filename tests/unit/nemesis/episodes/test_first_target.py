@@ -6,7 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from weaklink.harness.history.op import WATCH, Op
 from weaklink.nemesis.episodes.node_choice import NodeChoice
+from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.pacing import EpisodePacer
 from weaklink.nemesis.episodes.visits import EpisodeVisit
 from weaklink.nemesis.targets import parse_targets
@@ -41,3 +43,13 @@ def test_rank_is_chosen_after_the_roles_are_refreshed(new_leader: str) -> None:
 
     role, node = map(str, end.value.value.names)
     assert role == "leader" and node in NODES and node != new_leader
+
+
+@pytest.mark.parametrize("answer", ["follower", "false", "StatePreCandidate"])
+def test_former_leader_loses_its_role_whatever_it_now_calls_itself(answer: str) -> None:
+    observer = ServiceObserver(report=None)
+    for node, role in [("n1", "leader"), ("n2", "leader"), ("n1", answer)]:
+        observer.record(
+            Op(index=0, time=0, process=WATCH, type="info", f="role", value=[role, 0], node=node)
+        )
+    assert [node for node, role in observer.roles.items() if role == "leader"] == ["n2"]
