@@ -135,7 +135,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
             path. They are part of the build that a run records.
         uploads: The absolute paths of local files and directories that are copied to SSH hosts,
             in addition to `cwd`. See `NodeAddress.upload_directory`.
-        ready_timeout_s: How long one call of `ready` may take, in seconds.
+        ready_timeout_s: How long one call of `ready` may take, in seconds. The call at the end of a
+            run gets at least 10 s.
         admin_timeout_s: How long one attempt of a cluster operation may take, and for how long a
             membership change is retried, in seconds.
         role_timeout_s: How long a query for a node's role may take, in seconds.

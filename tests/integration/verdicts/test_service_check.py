@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,15 @@ class UnhealthyStore(Store):
         return node.name != "n2" or not (Path(self._arguments[0]) / "log").exists()
 
 
+class SlowlyHealthyStore(Store):
+    """After the first write, its health check takes longer than a check at the start may."""
+
+    async def ready(self, node: NodeAddress) -> bool:
+        if (Path(self._arguments[0]) / "log").exists():
+            await asyncio.sleep(1.5)
+        return True
+
+
 def run_store(store: type[Store], directory: Path) -> tuple[RunResult, History]:
     system = {"directory": str(directory), "behavior": "first-election", "fails_over": False}
     plan: dict[str, Any] = {
@@ -46,6 +56,11 @@ def test_node_that_serves_must_also_pass_its_health_check(tmp_path: Path) -> Non
     run, _ = run_store(UnhealthyStore, tmp_path)
     [finding] = run.results["availability"].findings
     assert (finding.code, finding.details["nodes"]) == ("node-unhealthy", ["n2"])
+
+
+def test_slow_health_check_is_no_failure_to_recover(tmp_path: Path) -> None:
+    run, _ = run_store(SlowlyHealthyStore, tmp_path)
+    assert run.results["availability"].verdict == "valid"
 
 
 def test_replicas_are_compared_before_the_check_overwrites_their_data(tmp_path: Path) -> None:

@@ -36,6 +36,9 @@ CONFIRM_LEADER_AFTER_S = 0.25
 SETTLE_TIME_S = 1.0  # A node without ports is not ready until it has run for this long.
 FIRST_CONNECTION_TIMEOUT_S = 10.0  # A worker that has not connected by then counts as ready.
 SUSPECT_PROBE_S = 1.0  # A program that dies of a probe may need this long to print its stack.
+# The health check at the end of a run can fail that run, so a slow node gets as much time as the
+# service check gives to a request.
+FINAL_HEALTH_TIMEOUT_S = 10.0
 EMPTY_CONNECTION = "a connection that was closed without data"
 
 
@@ -173,7 +176,8 @@ class ReadinessProbe:
             return await check_ready(self._system, self._network.addresses[member.name])
 
         settings = self._system.service_of(member.name).node_settings
-        return await _failure_reason(is_healthy(), settings.ready_timeout_s)
+        timeout_s = max(settings.ready_timeout_s, FINAL_HEALTH_TIMEOUT_S)
+        return await _failure_reason(is_healthy(), timeout_s)
 
     async def _is_port_open(self, address: NodeAddress) -> bool:
         """Return True if a node listens on its client port, or has none, or else raise OSError.
