@@ -208,7 +208,7 @@ def make_visit_row(
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
     has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
-        f"load from here on: {outcome.load}" if has_new_load else "",
+        f"load that Weaklink chose: {outcome.load}" if has_new_load else "",
         "" if is_applied or has_crash else _describe_skipped_faults(plan, outcome),
         _describe_short_wait(plan, outcome),
     )

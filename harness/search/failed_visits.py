@@ -64,6 +64,8 @@ MIN_REPEAT_TIME_S = 120
 # A finding that every visit shows is repeated until it has this many failures, even after that
 # time. After 2 of 2, a fix needs 230 passing visits, and after 5 of 5 only 54.
 MIN_FAILURES = 5
+# If a finding recurs less often, a plan that shows it more often helps more than further visits.
+MAX_VISITS_PER_FAILURE = 4
 _SEED_COUNT = 1_000_000_000
 
 
@@ -109,9 +111,11 @@ class FailedVisit(Struct):
         return track_across_builds(self.count_failed(number), self.counts.row.decided)
 
     def lacks_repetitions(self, number: int) -> bool:
-        """Return whether a finding has too few failures, although it recurs in most visits."""
+        """Return whether a finding has too few failures, although it is not rare."""
         failed = self.count_failed(number)
-        return failed < WANTED_FAILURES and 2 * failed > self.counts.row.decided
+        return (
+            failed < WANTED_FAILURES and self.counts.row.decided <= MAX_VISITS_PER_FAILURE * failed
+        )
 
     def count_needed(self, number: int) -> tuple[int, int]:
         """Return how many visits must pass after a finding that has recurred, on how many clusters.

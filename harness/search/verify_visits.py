@@ -70,7 +70,7 @@ class FindingCheck(Struct):
         passed_visits: How many have passed.
         passed_clusters: On how many clusters.
         inconclusive: The number of clusters on which no visit counted as a pass.
-        cut_short: The number of clusters that another known finding has ended.
+        cut_short_by: The symptom of each other known finding that has ended a cluster.
         spent_s: How long all its clusters took.
         has_test_passed: Whether the whole test then had no finding at all.
         recurrence: The first occurrence of its symptom with the current build, if any.
@@ -85,7 +85,7 @@ class FindingCheck(Struct):
     passed_visits: int = 0
     passed_clusters: int = 0
     inconclusive: int = 0
-    cut_short: int = 0
+    cut_short_by: tuple[str, ...] = ()
     spent_s: float = 0
     has_test_passed: bool = False
     recurrence: EpisodeFinding | None = None
@@ -401,7 +401,7 @@ class _VisitSource(CaseSource[VisitsResult]):
                 continue
             check.spent_s += result.duration_s
             if self._has_only_known_findings(result):
-                check.cut_short += 1
+                check.cut_short_by += (result.episode_table.findings[0].symptom.name,)
             if obstacle := self._find_new_violation(result):
                 check.verdict = FixVerdict.OTHER_FAILURE
                 check.obstacle = obstacle

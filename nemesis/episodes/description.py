@@ -36,8 +36,8 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
         yield f"  {name:{width}}  {text}"
     if len(visits) > len(episodes):
         yield (
-            "Some episodes are repeated with another node as their target. Each repetition is "
-            f"called a visit, and the test has up to {len(visits)} in all."
+            "Some episodes are aimed at several nodes in turn. Each turn is called a visit, and "
+            f"all episodes together have up to {len(visits)} visits."
         )
     if summarized:
         if any(BUSIEST in visit.target_text for visit in visits):
@@ -47,7 +47,7 @@ def describe_episodes(plan: Plan, system: System | None, *, verbose: bool = Fals
     yield from _explain_steps([visit for visit in visits if visit.name not in summarized])
     yield "The faults are healed after each episode, and the system must then answer again."
     time_limit = format_duration(plan.time_limit)
-    yield f"The test lasts at least {time_limit}, and repeats episodes to fill that time."
+    yield f"If all episodes are over within {time_limit}, they are repeated until then."
     for name, reason in plan.excluded_episodes.items():
         yield f"The episode {name} is excluded: {reason}"
     for name, reason in plan.unavailable_episodes.items():

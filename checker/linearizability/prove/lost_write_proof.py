@@ -74,11 +74,13 @@ def _describe_age(proof: ProofBuilder, loss: KeyLoss, write: Call, older: Call |
     if older:
         return (
             f"the value of {proof.name(older)}, which ended before {proof.name(write)} began. No "
-            "later request of a client accounts for that value"
+            "client can have written that value again since"
         )
     if replaces_value(loss.updates[0], loss.witnesses[0].result):
         return f"which {proof.name(write)} replaced, and which no client can have stored since"
-    return "as before any write, and no later request of a client accounts for that"
+    if loss.witnesses[0].result is None:
+        return "although no client can have deleted the key"
+    return "which is the initial value, although no client can have written that again"
 
 
 def _describe_witnesses(proof: ProofBuilder, loss: KeyLoss, write: Call, reads: list[Call]) -> str:

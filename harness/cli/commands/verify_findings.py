@@ -87,7 +87,7 @@ def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     fields = {"Recurred": sanitize_line("; ".join(rates))}
     if len(measured) < len(checks):
         return fields | {
-            "Measure": "before you fix a finding, run its `Again:` command",
+            "Measure": "not finished; before you fix a finding, run its `Again:` command",
             "Or": f"to measure all findings at once, run `{command}` before any fix",
         }
     omit_slow_findings(test, _list_open(checks), DEFAULT_VERIFY_MINUTES * 60)
@@ -190,10 +190,12 @@ def _print_recurrences(before: VisitsProgress, now: VisitsProgress) -> None:
 def _print_slowdowns(before: VisitsProgress, now: VisitsProgress) -> None:
     """Name the findings whose clusters another finding has just ended for the second time."""
     for earlier, check in zip(before.checks, now.checks, strict=True):
-        if check.verdict is None and earlier.cut_short == 1 and check.cut_short == 2:
+        is_second_time = len(earlier.cut_short_by) == 1 and len(check.cut_short_by) == 2
+        if check.verdict is None and is_second_time:
+            other = sanitize_line(check.cut_short_by[-1])
             echo_progress(
-                f"The visits for finding {check.number} are slow, because another finding keeps "
-                "occurring, and the cluster is then replaced. Fixing that one first saves time"
+                f"The visits for finding {check.number} are slow, because an older bug ({other}) "
+                "keeps occurring, and the cluster is then replaced. Fixing it first saves time"
             )
 
 

@@ -193,6 +193,10 @@ def test_fix_needs_enough_passes_with_new_seeds(build: FakeBuild) -> None:
 def test_failure_in_the_last_run_still_counts(
     build: FakeBuild, result: str, exit_code: int
 ) -> None:
+    if result == "accepted":
+        signature = json.loads(Path("results/latest/results.json").read_text())["signature"]
+        entry = {"signature": signature, "reason": "known"}
+        Path("split.accepted.yaml").write_text(json.dumps({"campaign_failures": [entry]}))
     assert build.verify(once(result, ALL_RUNS)) == exit_code
 
 

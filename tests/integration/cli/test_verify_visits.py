@@ -356,7 +356,7 @@ def test_visit_with_a_known_finding_counts_only_if_it_cannot_hide_the_other(
     project.edit(in_episodes(first=known, third=known))
     assert project.verify() == EXIT_FAILED
     assert project.list_verdicts() == ["NOT FIXED", verdict]
-    assert project.output.count("The visits for finding 2 are slow") == 1
+    assert project.output.count("finding 2 are slow, because an older bug (") == 1
 
 
 def test_interrupt_prints_the_verdicts_and_the_evidence_so_far(project: Project) -> None:

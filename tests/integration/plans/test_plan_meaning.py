@@ -480,7 +480,7 @@ def test_missed_own_write_is_not_blamed_on_a_fault_that_is_over(
     assert "expect: {consistency: invalid}" in output
     report = read_failure_report()
     assert report["cause"].endswith("permits stale reads. No fault was active at the time.")
-    assert "service check" in report["attribution"]["reason"]
+    assert "tests the recovery" in report["attribution"]["reason"]
 
 
 @pytest.mark.slow
