@@ -72,4 +72,4 @@ def _describe_omitted_ops(explanation: Explanation, story: RegisterStory) -> str
     suits_initial = model.step(model.initial(), marked.f, marked.value, marked.result) is not None
     if story.candidates or (suits_initial and not story.newer_op):
         return f"{SEARCHED_NOTE} Any {fact}."
-    return f"The operations that are not shown cannot explain this: any {fact}."
+    return f"The rest of the history cannot explain this: any {fact}."

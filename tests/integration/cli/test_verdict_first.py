@@ -330,7 +330,7 @@ def test_stale_read_of_a_common_value_is_explained_without_rechecks(
     write_stale_read(Path("stale.jsonl"), 2000, stale_value=3)
     assert main(CHECK_STALE_READ) == 1
     out = capsys.readouterr().out
-    assert "not shown cannot explain this" in out and "left out" not in out
+    assert "rest of the history cannot explain this" in out and "left out" not in out
 
 
 # These run in a process with a bounded address space, so that a regression cannot exhaust the

@@ -116,7 +116,7 @@ class NoisyHistory:
         (anomaly,) = result.anomalies
         proof = anomaly.minimal_proof or anomaly.proof
         assert proof.verified and not proof.omitted_op_count
-        assert all("not shown cannot explain this" in note for note in proof.notes)
+        assert all("rest of the history cannot explain this" in note for note in proof.notes)
         return anomaly
 
 
