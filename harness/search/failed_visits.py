@@ -321,7 +321,7 @@ def repeat_failed_visits(
     spent_s = dict.fromkeys(test.numbers, 0.0)
 
     def needs_cluster(number: int) -> bool:
-        """Decide anew each time, because another finding's visit may begin to show this one."""
+        """Decide again each time, because another finding's visit may begin to show this one."""
         if not any(each.may_show(number) for each in repeaters):
             return False
         is_late = time.monotonic() >= end_s

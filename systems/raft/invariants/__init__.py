@@ -43,7 +43,7 @@ The rules, by step, with the section of the paper or the dissertation:
 - *Acknowledging.* The follower has synced the entries, and its log matches the leader's before
   them. It rejects only a mismatch or an old term. A leader counts only the replies of its term.
   (Figure 2.)
-- *Committing.* A leader needs a majority, and an entry of its own term. A follower commits only
+- *Committing.* A leader needs a majority, and an entry of its current term. A follower commits only
   what its leader has committed, and only as far as their logs match. (5.3 and 5.4.2.)
 - *Applying.* All nodes apply the same entries, and reach the same states. A retried request takes
   effect once. (Figure 3; dissertation, 6.3.)
